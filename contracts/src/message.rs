@@ -4,6 +4,8 @@
 //! [`crate::call::Encoding::Message`].
 
 mod address;
+mod envelope;
+mod inbox;
 mod request;
 mod site;
 mod stamp;
@@ -15,10 +17,12 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 pub use self::address::Address;
+pub use self::envelope::{Envelope, FromLog, MessageIds};
+pub use self::inbox::{InboxEntry, InboxKey, InboxVerdict};
 pub use self::request::{MessageRequestError, REQUEST_FUNCTION, RequestFailure, RequestOutcome};
 pub use self::site::GroupSite;
 pub use self::stamp::Stamp;
-pub use self::transactional::{InboxEntry, Published};
+pub use self::transactional::Published;
 use crate::id::{AppName, Digest, IdError, LocalName, NodeId, Subject};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire::{self, WireError};
@@ -124,6 +128,11 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// Whether it has no message, and only asks an inbox for its position.
+    pub fn is_question(&self) -> bool {
+        matches!(self.messages.as_slice(), [(_, body)] if Envelope::split(body).0.is_question())
+    }
+
     /// The id under which the receiver tracks the publisher.
     pub fn remembered_as(&self) -> NodeId {
         self.first.unwrap_or(self.publisher)

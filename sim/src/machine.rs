@@ -156,6 +156,8 @@ pub(crate) enum Then {
         message: MessageId,
     },
     Stored(u64),
+    /// A reservation of the sequences below this one.
+    Reserved(u64),
     /// A write of a replica's log, with the number of the replica's load and its own.
     Logged(Box<StoreInstance>, u64, u64),
 }
@@ -364,7 +366,7 @@ impl Machine {
             Wake::Updates => self.step_updates(cx),
             Wake::Measure => self.measure(cx),
             Wake::Backlog => self.sample_backlog(cx),
-            Wake::Relays => self.step_relays(true, cx),
+            Wake::Relays => self.step_relays(false, cx),
             Wake::Homes => self.step_homes(cx),
             Wake::Replica(instance) => self.replica_due(&instance, cx),
         }
@@ -418,8 +420,9 @@ impl Machine {
             }
             Then::Stored(id) => {
                 self.resume_store(id, !is_done, cx);
-                self.step_relays(false, cx);
+                self.step_relays(true, cx);
             }
+            Then::Reserved(below) => self.sequences_reserved(below, cx),
         }
         self.settle(cx);
     }
@@ -443,7 +446,7 @@ impl Machine {
             self.reconcile(cx);
             self.step_calls(cx);
             self.step_messages(cx);
-            self.step_relays(false, cx);
+            self.review_relays(cx);
             self.step_timers(cx);
             self.step_updates(cx);
             self.step_homes(cx);

@@ -5,11 +5,15 @@
 
 use super::MessageId;
 use crate::id::NodeId;
+use crate::trust::UnixMillis;
 
 /// The prefix of a stamped or escaped body. Its bytes are random.
-const MAGIC: &[u8] = b"\xf7\x9c\x1e\xa4\x03\xd8\x6b\x52\xe1\x90\x3f\xbc\x47\x0a\x85\xce";
+pub(super) const MAGIC: &[u8] = b"\xf7\x9c\x1e\xa4\x03\xd8\x6b\x52\xe1\x90\x3f\xbc\x47\x0a\x85\xce";
 const ESCAPED: u8 = 0;
 const STAMPED: u8 = 1;
+pub(super) const ENVELOPE: u8 = 2;
+/// Only messages for one site have a deadline, and those need 0.4 on all nodes.
+const WITH_DEADLINE: u8 = 3;
 
 /// The identity of a durable message, as its handler and its inbox see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,13 +22,19 @@ pub struct Stamp {
     pub id: MessageId,
     /// The publisher's messages with a lower sequence are settled, and any copy of them is a duplicate.
     pub floor: u64,
+    /// The time after which no handler gets it.
+    pub deadline: Option<UnixMillis>,
 }
 
 impl Stamp {
     /// Puts the stamp in front of `body`.
     pub fn wrap(&self, body: &[u8]) -> Vec<u8> {
         let (sequence, floor) = (self.id.sequence.to_be_bytes(), self.floor.to_be_bytes());
-        [MAGIC, &[STAMPED], self.id.publisher.as_bytes(), &sequence, &floor, body].concat()
+        let head = match self.deadline {
+            Some(deadline) => [&[WITH_DEADLINE], &deadline.0.to_be_bytes()[..]].concat(),
+            None => vec![STAMPED],
+        };
+        [MAGIC, &head, self.id.publisher.as_bytes(), &sequence, &floor, body].concat()
     }
 
     /// Prepares a body without a stamp, so that its publisher can't forge one.
@@ -33,24 +43,27 @@ impl Stamp {
     }
 
     /// Splits a delivered body into its stamp, if it has one, and the body that was published.
-    pub fn split(body: Vec<u8>) -> (Option<Self>, Vec<u8>) {
+    pub fn split(body: &[u8]) -> (Option<Self>, &[u8]) {
         let parts = match body.strip_prefix(MAGIC) {
-            Some([ESCAPED, rest @ ..]) => Some((None, rest.to_vec())),
-            Some([STAMPED, rest @ ..]) => {
-                Self::read(rest).map(|(stamp, rest)| (Some(stamp), rest.to_vec()))
+            Some([ESCAPED, rest @ ..]) => Some((None, rest)),
+            Some([STAMPED, rest @ ..]) => Self::read(rest, None),
+            Some([WITH_DEADLINE, rest @ ..]) => {
+                rest.split_first_chunk().and_then(|(millis, rest)| {
+                    Self::read(rest, Some(UnixMillis(u64::from_be_bytes(*millis))))
+                })
             }
             _ => None,
         };
         parts.unwrap_or((None, body))
     }
 
-    fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
+    fn read(bytes: &[u8], deadline: Option<UnixMillis>) -> Option<(Option<Self>, &[u8])> {
         let (publisher, rest) = bytes.split_first_chunk()?;
         let (sequence, rest) = rest.split_first_chunk()?;
         let (floor, rest) = rest.split_first_chunk()?;
         let (publisher, sequence) = (NodeId::from_bytes(*publisher), u64::from_be_bytes(*sequence));
         let id = MessageId { publisher, sequence };
-        Some((Self { id, floor: u64::from_be_bytes(*floor) }, rest))
+        Some((Some(Self { id, floor: u64::from_be_bytes(*floor), deadline }), rest))
     }
 }
 
@@ -61,7 +74,7 @@ mod tests {
     #[test]
     fn a_stamp_arrives_with_its_body_and_cannot_be_forged() {
         let id = MessageId { publisher: NodeId::from_bytes([7; 32]), sequence: 300 };
-        let stamp = Stamp { id, floor: 2 };
+        let stamp = Stamp { id, floor: 2, deadline: None };
         let stamped = stamp.wrap(b"tea");
         let golden = format!(
             "f79c1ea403d86b52e1903fbc470a85ce01{}000000000000012c0000000000000002746561",
@@ -69,9 +82,11 @@ mod tests {
         );
         assert_eq!(hex::encode(&stamped), golden);
         for length in 0..=stamped.len() {
-            let body = stamped[..length].to_vec();
-            assert_eq!(Stamp::split(stamp.wrap(&body)), (Some(stamp), body.clone()));
-            assert_eq!(Stamp::split(Stamp::escape(body.clone())), (None, body));
+            let body = &stamped[..length];
+            for stamp in [stamp, Stamp { deadline: Some(UnixMillis(9)), ..stamp }] {
+                assert_eq!(Stamp::split(&stamp.wrap(body)), (Some(stamp), body));
+            }
+            assert_eq!(Stamp::split(&Stamp::escape(body.to_vec())), (None, body));
         }
     }
 }

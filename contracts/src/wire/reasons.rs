@@ -37,6 +37,12 @@ pub enum Reason<'a> {
     Outage,
     /// A handler has asked that its message is never retried.
     Rejected,
+    /// The deadline of a message has passed, and no handler has had it.
+    Late,
+    /// An inbox lacks messages that it has acknowledged. The detail has a digit for each that was named, 0 if it lacks that one.
+    InboxBehind,
+    /// A subscriber does not have the inbox that the sender expects. The detail is the name of its own, if it has one.
+    OtherInbox,
     /// A store fails because its data is damaged.
     Damaged,
     /// A replica of a store reaches no majority.
@@ -90,6 +96,9 @@ impl fmt::Display for Reason<'_> {
             Self::NodeFailed(node) => write!(f, "node {}: ", node.short()),
             Self::Outage => f.write_str("a dependency is unavailable: "),
             Self::Rejected => f.write_str("rejected: "),
+            Self::Late => f.write_str("the deadline of the message has passed"),
+            Self::InboxBehind => f.write_str("the inbox lacks earlier messages: "),
+            Self::OtherInbox => f.write_str("the subscriber has another inbox: "),
             Self::Damaged => f.write_str("damaged: "),
             Self::NoQuorum => f.write_str("no quorum: "),
             Self::NotLeading => f.write_str(
@@ -133,6 +142,9 @@ impl Reason<'_> {
             | Self::NodeFailed(_)
             | Self::Outage
             | Self::Rejected
+            | Self::Late
+            | Self::InboxBehind
+            | Self::OtherInbox
             | Self::Damaged
             | Self::NoQuorum
             | Self::Degraded

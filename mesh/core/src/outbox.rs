@@ -10,9 +10,9 @@
 //! - **In order** per publisher's node, group and subject. While a message is retried, later
 //!   messages of its subject wait; other subjects continue.
 //! - **Once while the node stays the same.** Every delivery carries a floor: the sequence below
-//!   which everything is settled. Above it, the receiver stores on disk what it has handled. The
-//!   publisher runs at most [`Config::window`] messages ahead of the oldest unsettled one, which
-//!   bounds that state.
+//!   which everything is settled. Above it, the receiver stores on disk what it has handled. An
+//!   [`Envelope`] keeps that state small while one subject fails. For an older node, the publisher
+//!   runs at most [`Config::window`] messages ahead of the oldest unsettled one instead.
 //!
 //! A group's messages stick to one node for as long as it is reachable, since only that node knows
 //! what it has handled. While it is unknown whether a message was handled, another node is tried
@@ -22,8 +22,8 @@
 //! A per-site subscriber has one queue for each site ([`MessageRouter`]). All queues share one
 //! copy of a message.
 //!
-//! A message that is published in a transaction is a row of its database first ([`OutboxWriter`]),
-//! which a [`Relay`] copies into the outbox. Messages for the other side of an air gap travel as
+//! A message that is published in a transaction is a row of its database ([`OutboxWriter`]), and
+//! is delivered from there ([`Outbox::open_log`]). Messages for the other side of an air gap travel as
 //! [`Batch`]es, into a queue of the outbox there.
 //!
 //! This module does no I/O: the driver writes to disk, sends, and reports the outcome. A message
@@ -41,11 +41,11 @@ mod handling;
 mod inbox;
 mod inbox_entry;
 mod limits;
+mod log;
 mod parked;
 mod queue;
 mod reach;
 mod refused;
-mod relay;
 pub mod request;
 mod router;
 mod sequence_map;
@@ -60,27 +60,35 @@ use std::time::Duration;
 
 use rand::Rng;
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::{DeliveryReply, Group};
+use wattle_contracts::message::{DeliveryReply, Envelope, Group};
 use wattle_contracts::trust::UnixMillis;
 
 pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
-pub use self::call::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
+pub use self::call::{
+    CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, QUESTION_TIMEOUT, WRAPPED_DELIVERY_FUNCTION,
+    call_header,
+};
 pub use self::carried::{
     Batch, BatchError, CarriedMessage, Draft, Gap, Intake, IntakeProblem, OnBehalf, Origin,
     PackRequest, Packing, Pass, Stream, StreamRow,
 };
 use self::carried::{Carried, QueueKey};
-pub use self::copies::Copies;
+use self::copies::Copies;
 pub use self::directory::SiteDirectory;
 pub use self::epoch::Epoch;
-pub use self::handling::{Conditions, Handling, Next};
-pub use self::inbox::Inbox;
+pub use self::handling::{Arrival, Conditions, Handling, Next};
+pub use self::inbox::{Inbox, Remembered};
 pub use self::inbox_entry::inbox_entry;
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
+use self::log::Logs;
+pub use self::log::{
+    Bodies, BodyQuery, CopiedMessage, LogContext, LogId, LogName, LogOutput, LogTask, LostMessages,
+    MessageOutcome, Order, OrderError, Replay, Routes, SkippedRow, Statements, Ticket,
+    create_log_tables, log_stores, outcome_query, read_outcome,
+};
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
-pub use self::relay::{RELAY_INTERVAL, Relay, RelayedMessage, SkippedRow};
 pub use self::router::{MessageRouter, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;
 pub use self::space::{Full, PublishedThrough, is_within_share};
@@ -102,6 +110,7 @@ pub struct Outbox {
     next: u64,
     space: Space,
     messages: SequenceMap<Held>,
+    logs: Logs,
     copies: Copies,
     carried: Carried,
     /// The groups of the messages that are not on disk yet.
@@ -183,6 +192,10 @@ pub struct Sending {
     pub floor: u64,
     /// Their identity, if they came in a bundle.
     pub on_behalf: Option<OnBehalf>,
+    /// One for each message, if the node reads them.
+    pub envelopes: Vec<Envelope>,
+    /// The log that asks the subscriber's inbox for its position, if there is no message.
+    pub asks: Option<LogId>,
 }
 
 /// The final result of a message for a group.
@@ -224,6 +237,7 @@ impl Outbox {
             next,
             space: Space::default(),
             messages: SequenceMap::default(),
+            logs: Logs::default(),
             copies: Copies::default(),
             carried: Carried::default(),
             writing: BTreeMap::new(),
@@ -302,8 +316,6 @@ impl Outbox {
     ) -> Result<u64, Full> {
         let relayed = through.and_then(|through| through.relayed);
         if groups.is_empty() {
-            self.copies.hold(self.next, relayed);
-            self.copies.release(self.next, true);
             self.next += 1;
             return Ok(self.next - 1);
         }
@@ -345,6 +357,7 @@ impl Outbox {
                 queue.written(sequence);
             } else {
                 queue.forget(sequence, self.next);
+                self.log_unwritten(sequence, &group);
                 self.release(sequence, &group);
             }
             self.changed.insert(key);
@@ -423,16 +436,26 @@ impl Outbox {
         random: &mut impl Rng,
         actions: &mut Vec<Action>,
     ) {
+        if let Some(log) = sending.asks {
+            return self.answered(now, (log, sending), outcome, random);
+        }
         let origin = sending.on_behalf.as_ref().map(|on_behalf| on_behalf.publisher);
         let key = QueueKey { group: sending.group.clone(), origin };
-        if let Some(queue) = self.queues.get_mut(&key) {
-            queue.outcome(now, sending, outcome, &self.config, random, actions);
-            self.changed.insert(key);
+        let Some(queue) = self.queues.get_mut(&key) else { return };
+        let first_action = actions.len();
+        queue.outcome(now, sending, outcome.clone(), &self.config, random, actions);
+        if let SendOutcome::Answered(reply) = outcome
+            && self.log_reply(sending, &reply)
+        {
+            self.queues.get_mut(&key).into_iter().for_each(Queue::clear_problem);
         }
+        self.settle_uncopied(actions, first_action);
+        self.changed.insert(key);
     }
 
     /// Reports that an [`Action::Settle`] has reached the disk.
     pub fn settled(&mut self, group: &Group, sequence: u64, how: Settled) {
+        self.log_settled(sequence, group, &how);
         let key = self.carried.key(group, sequence);
         let Some(queue) = self.queues.get_mut(&key) else { return };
         let is_parked = matches!(how, Settled::Parked(_));
@@ -464,11 +487,6 @@ impl Outbox {
         self.messages.is_empty()
     }
 
-    /// The messages that are copies of rows in databases.
-    pub fn copies(&mut self) -> &mut Copies {
-        &mut self.copies
-    }
-
     /// The queues of `group`: its own, and those of its instances.
     pub fn queues_of(&self, group: &Group) -> Vec<Group> {
         let from = self.queues.range(QueueKey::own(group.clone())..).map(|(key, _)| &key.group);
@@ -486,11 +504,13 @@ impl Outbox {
         }
         held.queues = held.queues.saturating_sub(1);
         self.space.remove(sequence, held, group);
-        if held.queues == 0 {
+        let is_last = held.queues == 0;
+        if is_last {
             self.messages.remove(sequence);
             self.carried.origins.remove(sequence);
             self.copies.release(sequence, true);
         }
+        self.unlink(sequence, group, is_last);
     }
 }
 

@@ -10,6 +10,7 @@ mod changes;
 mod counts;
 mod drain;
 mod live;
+mod logs;
 mod reach;
 mod receive;
 mod request;
@@ -27,14 +28,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::message::{Group, MAX_BODY, MessageId, Stamp};
 use wattle_mesh_core::outbox::{
-    AgeClock, CONTRACT, Config, Copies, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, Outbox,
-    OutboxTime, ParkedMessage, PublishedFrom, SitePublishError, StoredMessage, Subscriptions,
-    call_header,
+    AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, Outbox, OutboxTime,
+    ParkedMessage, PublishedFrom, SitePublishError, StoredMessage, Subscriptions,
+    WRAPPED_DELIVERY_FUNCTION, call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -44,6 +45,7 @@ use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;
 use self::live::LiveSlots;
 pub use self::live::NotTaken;
+pub use self::logs::{LogError, LogHost, LogStep, OpenLog};
 use self::sites::SiteTracker;
 pub use self::store::{
     DeliveredMessage, KeptMessage, MessageHandler, MessageStore, StoredMessages,
@@ -84,6 +86,7 @@ struct Inner {
     subscriptions: RwLock<(Weak<RecordSnapshot>, Arc<Subscriptions>)>,
     sites: SiteTracker,
     wake: Notify,
+    logs_changed: watch::Sender<()>,
     /// Whether a local subscriber has started or stopped since the last step.
     has_new_handlers: AtomicBool,
     deliveries: DeliveryTracker,
@@ -153,6 +156,9 @@ impl Messenger {
         for (group, publisher, floor) in stored.epoch_floors {
             inbox.load(group, publisher, floor, BTreeSet::new());
         }
+        for (group, publisher, run) in stored.handled_runs {
+            inbox.load_run(group, publisher, *run.start(), *run.end());
+        }
         let contract = CONTRACT.parse().map_err(|error| StoreError(format!("{error}")))?;
         let inner = Inner {
             mesh,
@@ -168,6 +174,7 @@ impl Messenger {
             subscriptions: RwLock::new((Arc::downgrade(&records), Arc::new(subscriptions))),
             sites: SiteTracker::load(stored.sites.as_deref()),
             wake: Notify::new(),
+            logs_changed: watch::Sender::default(),
             has_new_handlers: AtomicBool::new(false),
             deliveries: DeliveryTracker::default(),
             traces: MessageTraces::default(),
@@ -196,6 +203,7 @@ impl Messenger {
             has_new_reach |= records.borrow_and_update().has_changed();
             has_new_reach |= self.inner.has_new_handlers.swap(false, Ordering::Relaxed);
             let pause = self.step(has_new_reach);
+            self.inner.logs_changed.send_replace(());
             has_new_reach = tokio::select! {
                 () = self.inner.wake.notified() => false,
                 changed = view.changed() => if changed.is_ok() { true } else { return },
@@ -224,12 +232,8 @@ impl Messenger {
         body: Vec<u8>,
         trace: TraceContext,
     ) -> Result<BoxFuture<'static, Result<MessageId, MeshPublishError>>, MeshPublishError> {
-        let body = if from.is_relayed() {
-            body
-        } else {
-            check_size(&body)?;
-            Stamp::escape(body)
-        };
+        check_size(&body)?;
+        let body = Stamp::escape(body);
         let reach = self.reach();
         let groups = reach.recipients(from, subject)?;
         let through = from.through.clone();
@@ -248,6 +252,16 @@ impl Messenger {
         }
         self.inner.traces.keep(sequence, trace);
         let kept = KeptMessage { subject: subject.clone(), body, taken: time, through, groups };
+        let write = self.store(sequence, kept);
+        Ok(Box::pin(async move { write.await.map(|()| id).map_err(MeshPublishError::Disk) }))
+    }
+
+    /// Writes a message that the outbox has accepted.
+    fn store(
+        &self,
+        sequence: u64,
+        kept: KeptMessage,
+    ) -> impl Future<Output = Result<(), StoreError>> + use<> {
         let messenger = self.clone();
         // Spawned, so that a cancelled publisher can't leave a message that is neither stored nor discarded.
         let write = tokio::spawn(async move {
@@ -259,14 +273,10 @@ impl Messenger {
             messenger.inner.wake.notify_one();
             written
         });
-        Ok(Box::pin(async move {
-            let stopped = |error| Err(StoreError(format!("{error}")));
-            write.await.unwrap_or_else(stopped).map_err(MeshPublishError::Disk)?;
-            Ok(id)
-        }))
+        async move { write.await.unwrap_or_else(|error| Err(StoreError(format!("{error}")))) }
     }
 
-    /// Checks a message that a relay is to [keep](Self::keep) later.
+    /// Checks a message that is to become a row of a log.
     pub fn check(
         &self,
         from: &PublishedFrom,
@@ -275,11 +285,6 @@ impl Messenger {
     ) -> Result<(), MeshPublishError> {
         check_size(body)?;
         self.reach().recipients(from, subject).map(drop)
-    }
-
-    /// Gives a relay the state of the messages that it has kept. The outbox is locked meanwhile.
-    pub fn with_copies<T>(&self, work: impl FnOnce(&mut Copies) -> T) -> T {
-        work(self.outbox().0.copies())
     }
 
     /// Re-evaluates deliveries, after a local subscriber has started or stopped.
@@ -353,7 +358,9 @@ impl Messenger {
         payload: Bytes,
     ) -> Result<Bytes, CallError> {
         match header.route.function.as_str() {
-            DELIVERY_FUNCTION => self.serve_delivery(from, header, &payload).await,
+            DELIVERY_FUNCTION | WRAPPED_DELIVERY_FUNCTION => {
+                self.serve_delivery(from, header, &payload).await
+            }
             function if let Some(site) = live::site_in(function, live::FUNCTION) => {
                 self.serve_live(header.origin(from), site.as_ref(), header, &payload).await
             }

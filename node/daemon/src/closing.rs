@@ -82,7 +82,7 @@ impl DrainReporter {
         let mut running = self.running.ids().into_iter().chain(ending);
         let stopping = running.find(|id| desired.is_stopped_by_closing(id));
 
-        let with_rows = self.providers.outbox_with_rows(&self.messenger).await;
+        let with_rows = self.providers.outbox_with_rows().await;
         let has_messages = self.messenger.status().iter().any(|it| it.waiting + it.parked > 0);
 
         let view = self.mesh.view();

@@ -8,8 +8,8 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{AppName, OperatorKey};
 use wattle_contracts::message::Group;
-use wattle_mesh_core::outbox::{GroupStatus, ParkedMessage};
-use wattle_mesh_net::{BodyStream, Messenger};
+use wattle_mesh_core::outbox::{GroupStatus, Order, ParkedMessage};
+use wattle_mesh_net::{BodyStream, LogError, Messenger};
 use wattle_node_api::{
     MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGap, OutboxGroup, OutboxReply,
     ParkedChange, ParkedInfo, ParkedQuery, ParkedReply,
@@ -20,6 +20,9 @@ use wattle_node_storage::audit::Audit;
 
 /// The replacement of a handler's error for those who don't deploy its app.
 const HIDDEN: &str = "failed (this key may not see the reason)";
+
+/// Maximum time that a caller waits for the logs to write a change.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Lists, retries and deletes the messages that this node holds.
 #[derive(Clone)]
@@ -59,6 +62,11 @@ impl OutboxAdmin {
     ) -> Result<ParkedChange, CallError> {
         let (messenger, audit) = (self.messenger()?.clone(), Arc::clone(&self.audit));
         let work = tokio::spawn(async move {
+            // The logs go first, or they would fill a queue again that has just been emptied.
+            let mut in_logs = Ok(0);
+            if change == OutboxChange::DropAll {
+                in_logs = messenger.order(&Order::Drop(group.clone()), ORDER_TIMEOUT).await;
+            }
             let queues = messenger.queues_of(&group);
             let results = futures::future::join_all(queues.iter().map(|queue| async {
                 match change {
@@ -67,7 +75,9 @@ impl OutboxAdmin {
                     OutboxChange::DropAll => messenger.drop_all(queue).await,
                 }
             }));
-            let results = results.await;
+            let results = results.await.into_iter().map(|result| result.map_err(LogError::Disk));
+            let recorded = messenger.order(&Order::Record, ORDER_TIMEOUT).await;
+            let results: Vec<_> = results.chain([in_logs, recorded]).collect();
             let messages = results.iter().flatten().sum::<usize>() as u64;
             let failure = results.into_iter().find_map(Result::err);
             if messages > 0 || failure.is_some() {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, ErrorKind, Source};
-use wattle_contracts::message::InboxEntry;
+use wattle_contracts::message::{InboxEntry, InboxVerdict};
 use wattle_contracts::provider::SqlError;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::handler_input::Delivery;
 use super::{Actor, Export};
@@ -29,10 +30,22 @@ impl Actor {
             CallError::new(ErrorKind::Trapped, message)
         };
         let database = self.shared.host_services.sql(id, &entry.database).map_err(failed)?;
-        let opened = InboxTransaction::open(&*database, &own, entry).await;
-        let Some(inbox) = opened.map_err(failed)? else { return Ok(()) };
-        let joined = |state: &mut State| state.transactions().inbox = Some(Arc::clone(&inbox));
-        let handled = self.call_handler(context, export, message, "the message", joined).await;
+        let inbox =
+            InboxTransaction::open(&*database, &entry.database, &own).await.map_err(failed)?;
+        let handled = match inbox.claim(&own, &entry).await.map_err(failed)? {
+            InboxVerdict::Behind(digits) => {
+                Err(CallError::new(ErrorKind::Overloaded, Reason::InboxBehind.with(digits)))
+            }
+            InboxVerdict::Recorded | InboxVerdict::Inherited => Ok(()),
+            InboxVerdict::New if entry.is_late => {
+                Err(CallError::new(ErrorKind::Deadline, Reason::Late.to_string()))
+            }
+            InboxVerdict::New => {
+                let joined =
+                    |state: &mut State| state.transactions().inbox = Some(Arc::clone(&inbox));
+                self.call_handler(context, export, message, "the message", joined).await
+            }
+        };
         let ended = inbox.end(&own, handled.is_ok()).await;
         handled.and_then(|()| ended.map_err(failed))
     }

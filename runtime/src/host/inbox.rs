@@ -5,8 +5,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::future::BoxFuture;
-use wattle_contracts::message::InboxEntry;
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_contracts::message::{InboxEntry, InboxVerdict};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 
 use crate::host_services::{CallContext, SqlDatabase, SqlTransaction};
 
@@ -27,22 +27,58 @@ pub(crate) struct InboxTransaction {
 struct Savepoint(Arc<InboxTransaction>);
 
 impl InboxTransaction {
-    /// Begins the transaction with the message's entry. Returns `None` if the message was handled before.
+    /// Begins the transaction, in the database that the handler opens as `name`.
     pub(crate) async fn open(
         database: &dyn SqlDatabase,
+        name: &str,
         context: &CallContext,
-        entry: InboxEntry,
-    ) -> Result<Option<Arc<Self>>, SqlError> {
+    ) -> Result<Arc<Self>, SqlError> {
         let outer = database.begin(context).await?;
-        outer.run(context, entry.create()).await?;
-        match outer.run(context, entry.claim()).await? {
-            SqlReply::Changed(0) => outer.end(context, true).await.map(|()| None),
+        let inbox = Self { database: name.into(), outer, nested: Mutex::default() };
+        if inbox.value(context, InboxEntry::is_installed()).await?.is_none() {
+            inbox.run_all(context, InboxEntry::install()).await?;
+        }
+        Ok(Arc::new(inbox))
+    }
+
+    /// Looks up a message, and records it unless it is known or the inbox is behind.
+    pub(crate) async fn claim(
+        &self,
+        context: &CallContext,
+        entry: &InboxEntry,
+    ) -> Result<InboxVerdict, SqlError> {
+        let Some(SqlValue::Text(digits)) = self.value(context, entry.look_up()).await? else {
+            let why = "`wattle_inbox_position` is not the table that Wattle creates: rename it";
+            return Err(SqlError::new(SqlErrorKind::Other, why));
+        };
+        let verdict = entry.verdict(&digits);
+        if matches!(verdict, InboxVerdict::New | InboxVerdict::Inherited) {
+            self.run_all(context, entry.record()).await?;
+        }
+        Ok(verdict)
+    }
+
+    async fn run_all(
+        &self,
+        context: &CallContext,
+        statements: impl IntoIterator<Item = SqlStatement>,
+    ) -> Result<(), SqlError> {
+        for statement in statements {
+            self.value(context, statement).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs a statement, and returns the first value of its result.
+    async fn value(
+        &self,
+        context: &CallContext,
+        statement: SqlStatement,
+    ) -> Result<Option<SqlValue>, SqlError> {
+        match self.outer.run(context, statement).await? {
+            SqlReply::Rows(found) => Ok(found.rows.into_iter().flatten().next()),
             SqlReply::Failed(error) => Err(error),
-            _ => {
-                outer.run(context, entry.prune()).await?;
-                let nested = Mutex::default();
-                Ok(Some(Arc::new(Self { database: entry.database, outer, nested })))
-            }
+            _ => Ok(None),
         }
     }
 

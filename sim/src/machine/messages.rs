@@ -1,18 +1,19 @@
 //! The outbox, which keeps messages until every subscribed group has handled them. The publisher's side of
 //! `mesh::net::messages`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{CellName, NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, Group, GroupSite, MessageId, Published};
-use wattle_contracts::record::RecordBody;
+use wattle_contracts::record::{RecordBody, Retries};
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::outbox::{
-    Action, Batch, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, Gap,
-    MessageRouter, Outbox, OutboxTime, PublishedFrom, Reach, SendOutcome, Sending, Settled,
-    SiteDirectory, Subscriptions, call_header,
+    Action, Batch, Bodies, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY,
+    Gap, MessageRouter, Outbox, OutboxTime, PublishedFrom, Reach, Routes, SendOutcome, Sending,
+    Settled, SiteDirectory, SitePublishError, Subscriptions, call_header,
 };
 use wattle_mesh_core::statement::Runs;
 use wattle_mesh_core::time::Time;
@@ -66,9 +67,42 @@ impl Messages {
 }
 
 /// A snapshot of the reachable nodes.
-pub(super) struct ReachNow<'a>(&'a Machine);
+pub(super) struct ReachNow<'a>(pub(super) &'a Machine);
+
+impl Routes for ReachNow<'_> {
+    fn router(&self) -> MessageRouter<'_> {
+        self.0.message_router()
+    }
+
+    fn recipients(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+    ) -> Result<BTreeSet<Group>, SitePublishError> {
+        let Self(machine) = self;
+        self.router().checked_recipients(
+            from,
+            subject,
+            &machine.node,
+            machine.node.cell_plan().is_leaf,
+        )
+    }
+
+    fn all_read_envelopes(&self) -> bool {
+        let mut all = self.0.node.everybody().into_iter();
+        all.all(|node| !(RELEASE_0_3..RELEASE_0_4).contains(&self.0.reads_of(node)))
+    }
+}
 
 impl Reach for ReachNow<'_> {
+    fn reads_envelopes(&self, node: NodeId) -> bool {
+        self.0.reads().min(self.0.reads_of(node)) >= RELEASE_0_4
+    }
+
+    fn retries(&self, group: &Group) -> Retries {
+        self.0.subscriptions.retries(group)
+    }
+
     fn connected(&self, node: NodeId) -> bool {
         node == self.0.me || self.0.node.is_reachable(node)
     }
@@ -136,9 +170,7 @@ impl Machine {
         asked_by: Option<(u64, u64)>,
         cx: &mut Cx<'_>,
     ) -> bool {
-        let is_partial = self.node.cell_plan().is_leaf;
-        let set = self.message_router().checked_recipients(from, subject, &self.node, is_partial);
-        let Ok(set) = set else {
+        let Ok(set) = ReachNow(self).recipients(from, subject) else {
             cx.happens(SimEvent::PublishRefused);
             return false;
         };
@@ -176,8 +208,8 @@ impl Machine {
         cx: &mut Cx<'_>,
     ) {
         self.messages.outbox.written(sequence, is_done);
-        if !is_done && self.relays.rewind() {
-            cx.wake(cx.now.plus(DISK_RETRY_DELAY), Wake::Relays);
+        if !is_done {
+            self.wake_relays(cx.now.plus(DISK_RETRY_DELAY), cx);
         }
         let id = MessageId { publisher: self.me, sequence };
         let event =
@@ -225,12 +257,8 @@ impl Machine {
         step: impl FnOnce(&mut Outbox, &ReachNow<'_>, &mut Vec<Action>),
     ) {
         let mut actions = Vec::new();
-        // Taken out, so that it can borrow the rest of the machine.
-        let empty = Outbox::new(self.settings.outbox.clone(), 0, [], []);
-        let mut outbox = std::mem::replace(&mut self.messages.outbox, empty);
-        step(&mut outbox, &ReachNow(self), &mut actions);
-        let wake = outbox.wake_at(cx.now);
-        self.messages.outbox = outbox;
+        self.with_reach(|outbox, reach| step(outbox, reach, &mut actions));
+        let wake = self.messages.outbox.wake_at(cx.now);
         self.act_on_messages(actions, cx);
         if wake < self.messages.wakes {
             self.messages.wakes = wake;
@@ -238,7 +266,19 @@ impl Machine {
         }
     }
 
-    fn act_on_messages(&mut self, actions: Vec<Action>, cx: &mut Cx<'_>) {
+    pub(super) fn with_reach<T>(
+        &mut self,
+        step: impl FnOnce(&mut Outbox, &ReachNow<'_>) -> T,
+    ) -> T {
+        // Taken out, so that it can borrow the rest of the machine.
+        let empty = Outbox::new(self.settings.outbox.clone(), 0, [], []);
+        let mut outbox = std::mem::replace(&mut self.messages.outbox, empty);
+        let result = step(&mut outbox, &ReachNow(self));
+        self.messages.outbox = outbox;
+        result
+    }
+
+    pub(super) fn act_on_messages(&mut self, actions: Vec<Action>, cx: &mut Cx<'_>) {
         let mut settled = Vec::new();
         for action in actions {
             match action {
@@ -286,6 +326,7 @@ impl Machine {
             cx.happens(SimEvent::Settled { group: group.clone(), id, how: name });
             self.messages.outbox.settled(&group, sequence, how);
         }
+        self.wake_relays(cx.now, cx);
         self.step_changed_queues(cx);
     }
 
@@ -300,8 +341,21 @@ impl Machine {
             Ok(component) => component.clone(),
             Err(refused) => return self.outcome(sending, refused.into(), cx),
         };
-        let body = |sequence: &u64| (*sequence, cx.disk.body(*sequence));
-        let messages = sending.sequences.iter().map(body).collect();
+        let sequences = || sending.sequences.iter().copied();
+        let bodies = match self.messages.outbox.bodies(&sending) {
+            Bodies::OnDisk(count) => {
+                Ok(sequences().take(count).map(|it| cx.disk.body(it)).collect())
+            }
+            Bodies::Ready(bodies) => Ok(bodies),
+            Bodies::InLog(query) => {
+                let result = self.read_log(&query.log, query.statement.clone(), cx);
+                self.messages.outbox.bodies_read(query, result)
+            }
+        };
+        let messages = match bodies {
+            Ok(bodies) => sequences().zip(bodies).collect(),
+            Err(reply) => return self.outcome(sending, SendOutcome::Answered(reply), cx),
+        };
         let delivery = sending.delivery(self.me, self.me, messages);
         if sending.node == self.me {
             return self.receive_here(sending, component, delivery, cx);
@@ -339,6 +393,7 @@ impl Machine {
         self.act_on_messages(actions, cx);
         // Continue in a separate turn, since the next step may also complete immediately.
         cx.wake(cx.now, Wake::Messages);
+        self.wake_relays(cx.now, cx);
     }
 
     /// The reason why the messages of `group` wait, if it is known.

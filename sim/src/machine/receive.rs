@@ -52,6 +52,10 @@ impl Receiving {
         for ((group, publisher), (floor, handled)) in kept.handled() {
             inbox.load(group.clone(), *publisher, *floor, handled.clone());
         }
+        for ((group, publisher), runs) in kept.handled_runs() {
+            runs.iter()
+                .for_each(|(first, last)| inbox.load_run(group.clone(), *publisher, *first, *last));
+        }
         Self { inbox, next: 0, deliveries: BTreeMap::new() }
     }
 
@@ -148,13 +152,16 @@ impl Machine {
             }
         };
         let subject = one.handling.subject().to_string();
-        let (stamp, body) = one.handling.open(message, body);
-        let inbox = match inbox_entry(&self.desired, &component, one.handling.group(), stamp) {
+        let (arrival, body) = one.handling.open(message, body);
+        let inbox = match inbox_entry(&self.desired, &component, &arrival, cx.wall) {
             Ok(inbox) => inbox,
             Err(error) => return self.handled_with(id, Err(error), cx),
         };
-        let site = Some(CellName::of(self.node.labels(message.publisher)).to_string());
-        let message = Message { subject, body, id: Some(stamp.id), site, inbox, reply: None };
+        let site = arrival.log.and_then(|log| log.site);
+        let site = site.unwrap_or_else(|| CellName::of(self.node.labels(message.publisher)));
+        let site = Some(site.to_string());
+        let message =
+            Message { subject, body, id: Some(arrival.stamp.id), site, inbox, reply: None };
         if !self.begin_handling(id, &component, message, cx) {
             cx.wake(cx.now.plus(self.behaviour_of(&component).takes), Wake::Handle(id));
         }
@@ -178,11 +185,10 @@ impl Machine {
         let Some(one) = deliveries.get_mut(&id) else { return };
         if let Err(error) = result {
             one.handling.not_handled(&error);
-        } else if let Some((message, floor)) = one.handling.handled(inbox) {
-            let group = one.handling.group().clone();
+        } else if let Some(remembered) = one.handling.handled(inbox) {
+            let (group, message) = (one.handling.group().clone(), remembered.id);
             cx.happens(SimEvent::Handled { group: group.clone(), id: message });
-            let MessageId { publisher, sequence } = message;
-            let ops = vec![Op::Handled { group, publisher, sequence, floor }];
+            let ops = vec![Op::Handled(group, remembered)];
             cx.out.push(Effect::Write { ops, then: Then::Handled { delivery: id, message } });
         }
         self.begin_next(id, cx);

@@ -1,96 +1,201 @@
-//! Drives a [`Relay`] for each database on this node that is the outbox of a messaging provider.
+//! Drives the log of each database on this node that is the outbox of a messaging provider.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::Rng as _;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{SqlOperation, SqlReply, SqlRequest};
-use wattle_mesh_core::outbox::{OutboxWriter, RELAY_INTERVAL, Relay, RelayedMessage};
+use wattle_contracts::provider::{
+    SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlStatement,
+};
+use wattle_mesh_core::outbox::{
+    CopiedMessage, LogContext, LogId, LogName, LogOutput, LogTask, Outbox, OutboxWriter,
+    Statements, log_stores,
+};
+use wattle_mesh_core::time::Time;
 
-use super::{Cx, Machine, Wake};
+use super::{Cx, Effect, Machine, Then, Wake};
+use crate::simulated_mesh::disk::Op;
 use crate::wasm::{StoreCall, StoreContext, StoreRequest};
 
-/// Timeout of one statement of a relay.
+/// Timeout of one statement of a log.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The part of one node in the outboxes of databases.
 #[derive(Debug, Default)]
 pub(super) struct SimRelays {
-    /// By provider and database.
-    running: BTreeMap<(ComponentId, String), Relay>,
-    is_scheduled: bool,
+    open: BTreeMap<LogName, LogId>,
+    wakes: Option<Time>,
+    is_reserving: bool,
     /// Created on first use, so that other apps draw no random number for it.
     pub(super) writer: Option<OutboxWriter>,
 }
 
-impl SimRelays {
-    /// Reads all rows again, after the disk has refused a message. Returns whether there is any relay.
-    pub(super) fn rewind(&mut self) -> bool {
-        self.running.values_mut().for_each(|relay| relay.retry_from(1));
-        !self.running.is_empty()
-    }
-}
-
 impl Machine {
-    /// Relays new rows. When the interval `is_due`, it also deletes the settled ones.
-    pub(super) fn step_relays(&mut self, is_due: bool, cx: &mut Cx<'_>) {
-        self.relays.is_scheduled &= !is_due;
-        if self.settings.code.is_none() || self.is_stopping() {
+    /// Steps the logs after the node's view or records have changed.
+    pub(super) fn review_relays(&mut self, cx: &mut Cx<'_>) {
+        self.messages.outbox.review_logs();
+        self.step_relays(true, cx);
+    }
+
+    /// Steps the logs in a turn of their own, after the outbox has changed.
+    pub(super) fn wake_relays(&mut self, at: Time, cx: &mut Cx<'_>) {
+        if !self.relays.open.is_empty() && at < self.relays.wakes.unwrap_or(Time::NEVER) {
+            self.relays.wakes = Some(at);
+            cx.wake(at, Wake::Relays);
+        }
+    }
+
+    pub(super) fn sequences_reserved(&mut self, below: u64, cx: &mut Cx<'_>) {
+        self.relays.is_reserving = false;
+        self.messages.outbox.reserved(below);
+        self.step_relays(false, cx);
+    }
+
+    /// Opens and closes logs, and runs their tasks. A transaction `may_have_committed`.
+    pub(super) fn step_relays(&mut self, may_have_committed: bool, cx: &mut Cx<'_>) {
+        self.relays.wakes.take_if(|at| *at <= cx.now);
+        if self.settings.code.is_none() {
             return;
         }
         let is_served = |store: &ComponentId| self.serves_store(store);
-        let stores: BTreeSet<_> = Relay::stores(&self.desired).filter(is_served).collect();
-        let mut before = std::mem::take(&mut self.relays.running);
+        let stores: BTreeSet<_> = log_stores(&self.desired).filter(is_served).collect();
+        let mut before = std::mem::take(&mut self.relays.open);
         for store in stores {
             for database in self.stores.databases(&store) {
-                let key = (store.clone(), database);
-                let mut relay = before.remove(&key).unwrap_or_else(|| Relay::new(store.clone()));
-                relay.notify();
-                self.step_relay(&key, &mut relay, is_due, cx);
-                self.relays.running.insert(key, relay);
+                let name = LogName { store: store.clone(), database };
+                let id = before.remove(&name);
+                let id = id.unwrap_or_else(|| self.messages.outbox.open_log(name.clone()));
+                self.relays.open.insert(name, id);
             }
         }
-        let is_idle = self.relays.running.values().all(Relay::is_idle);
-        if !is_idle && !std::mem::replace(&mut self.relays.is_scheduled, true) {
-            cx.wake(cx.now.plus(RELAY_INTERVAL), Wake::Relays);
+        before.into_values().for_each(|id| self.messages.outbox.close_log(id));
+
+        for (name, id) in self.relays.open.clone() {
+            if may_have_committed {
+                self.messages.outbox.log_committed(id);
+            }
+            self.step_log(&name, id, cx);
         }
     }
 
-    fn step_relay(
-        &mut self,
-        (store, database): &(ComponentId, String),
-        relay: &mut Relay,
-        may_delete: bool,
-        cx: &mut Cx<'_>,
-    ) {
-        while let Some(statement) = relay.next(self.messages.outbox.copies(), may_delete) {
-            let operation = SqlOperation::Run(statement);
-            let request = StoreRequest::Sql(SqlRequest { database: database.clone(), operation });
-            let call =
-                StoreCall { source: store.clone(), origin: self.me, request, data: Vec::new() };
-            let context = StoreContext {
-                node: self.me,
-                now: cx.now,
-                wall: Duration::from_millis(cx.wall.0),
-                waited: Duration::ZERO,
-                time_left: STATEMENT_TIMEOUT,
-                seed: cx.rng.random(),
-                is_gone: &|_| false,
-            };
-            let result = match self.stores.run_sql(store, &call, &context) {
-                Some(SqlReply::Failed(error)) => Err(error),
-                Some(reply) => Ok(reply),
-                // It waits for a lock.
-                None => return,
-            };
-            let rows = relay.handle(result, &self.desired, self.messages.outbox.copies());
-            let Ok(rows) = rows else { return relay.retry_from(1) };
-            for RelayedMessage { position, from, subject, body } in rows.into_iter().flatten() {
-                if !self.publish((&from, &subject), 0, Some(body.into()), None, cx) {
-                    return relay.retry_from(position);
+    fn step_log(&mut self, name: &LogName, id: LogId, cx: &mut Cx<'_>) {
+        let mut has_worked = false;
+        while !self.relays.is_reserving
+            && let Some(task) =
+                self.with_log(cx, |outbox, at, out| outbox.next_log_task(id, at, out))
+        {
+            match task {
+                LogTask::Reserve(below) => {
+                    self.relays.is_reserving = true;
+                    cx.out.push(Effect::Write {
+                        ops: vec![Op::Reserve(below)],
+                        then: Then::Reserved(below),
+                    });
+                }
+                LogTask::Run(statements) => {
+                    let result = self.run_in_log(name, statements, cx);
+                    // The log tries again by itself.
+                    _ = self
+                        .with_log(cx, |outbox, at, out| outbox.log_task_done(id, result, at, out));
+                    has_worked = true;
                 }
             }
+        }
+
+        if has_worked {
+            cx.wake(cx.now, Wake::Messages);
+        }
+        let wake = self.with_log(cx, |outbox, at, _| outbox.log_wake_at(id, at));
+        self.wake_relays(wake, cx);
+    }
+
+    /// Runs `step` on the outbox, and executes its output.
+    fn with_log<T>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        step: impl FnOnce(&mut Outbox, LogContext<'_>, &mut LogOutput) -> T,
+    ) -> T {
+        let mut out = LogOutput::default();
+        let result = self.with_reach(|outbox, routes| {
+            let machine = routes.0;
+            let (desired, epochs) = (&machine.desired, machine.epochs());
+            let at =
+                LogContext { now: cx.now, time: cx.age, wall: cx.wall, desired, epochs, routes };
+            step(outbox, at, &mut out)
+        });
+
+        for CopiedMessage { sequence, subject, body, taken, through, groups } in out.copies {
+            let then = Then::Kept { sequence, groups: groups.iter().cloned().collect() };
+            let keep = Op::Keep {
+                sequence,
+                subject,
+                size: body.len(),
+                taken,
+                through,
+                origin: None,
+                groups,
+            };
+            cx.out.push(Effect::Write { ops: vec![keep, Op::Body(sequence, body.into())], then });
+        }
+        self.act_on_messages(out.actions, cx);
+        result
+    }
+
+    /// Runs statements on a database of this node at once.
+    pub(super) fn run_in_log(
+        &self,
+        log: &LogName,
+        statements: Statements,
+        cx: &mut Cx<'_>,
+    ) -> Result<Vec<SqlReply>, SqlError> {
+        if !statements.is_transaction {
+            return statements.all.into_iter().map(|query| self.read_log(log, query, cx)).collect();
+        }
+        let SqlReply::Begun { transaction, .. } =
+            self.execute_in_log(log, SqlOperation::Begin, cx)?
+        else {
+            return Err(SqlError::new(SqlErrorKind::Other, "the transaction has not begun"));
+        };
+        let run =
+            |statement| self.execute_in_log(log, SqlOperation::RunIn(transaction, statement), cx);
+        let replies: Result<Vec<_>, _> = statements.all.into_iter().map(run).collect();
+        let end = if replies.is_ok() { SqlOperation::Commit } else { SqlOperation::RollBack };
+        let ended = self.execute_in_log(log, end(transaction), cx);
+        replies.and_then(|replies| ended.map(|_| replies))
+    }
+
+    pub(super) fn read_log(
+        &self,
+        log: &LogName,
+        query: SqlStatement,
+        cx: &mut Cx<'_>,
+    ) -> Result<SqlReply, SqlError> {
+        self.execute_in_log(log, SqlOperation::Run(query), cx)
+    }
+
+    fn execute_in_log(
+        &self,
+        log: &LogName,
+        operation: SqlOperation,
+        cx: &mut Cx<'_>,
+    ) -> Result<SqlReply, SqlError> {
+        let request = StoreRequest::Sql(SqlRequest { database: log.database.clone(), operation });
+        let call =
+            StoreCall { source: log.store.clone(), origin: self.me, request, data: Vec::new() };
+        let context = StoreContext {
+            node: self.me,
+            now: cx.now,
+            wall: Duration::from_millis(cx.wall.0),
+            waited: Duration::ZERO,
+            time_left: STATEMENT_TIMEOUT,
+            seed: cx.rng.random(),
+            is_gone: &|_| false,
+        };
+        match self.stores.run_sql(&log.store, &call, &context) {
+            Some(SqlReply::Failed(error)) => Err(error),
+            Some(reply) => Ok(reply),
+            None => Err(SqlError::new(SqlErrorKind::Busy, "the database is locked")),
         }
     }
 }

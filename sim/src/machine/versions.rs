@@ -32,6 +32,14 @@ impl Machine {
         self.mixed.as_ref().map_or(wire::NEWEST, |mixed| mixed.reads)
     }
 
+    /// The newest wire version that `node` reads, as far as this one knows.
+    pub(super) fn reads_of(&self, node: NodeId) -> u16 {
+        match &self.mixed {
+            Some(mixed) if node != self.me => mixed.versions.of(node),
+            _ => self.reads(),
+        }
+    }
+
     /// The wire version required to read the node's records.
     pub(crate) fn needs(&self) -> u16 {
         self.replicator.needs()

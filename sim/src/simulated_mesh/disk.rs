@@ -16,7 +16,8 @@ use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::bundles::Exchange;
 use wattle_mesh_core::consensus::{DiskWrite, Saved};
 use wattle_mesh_core::outbox::{
-    Origin, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage, StreamRow,
+    Origin, OutboxTime, PublishedThrough, Remembered, Settled, StoredGroup, StoredMessage,
+    StreamRow,
 };
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::rollout::KeptVersions;
@@ -52,16 +53,9 @@ pub enum Op {
     /// The node that receives a group's messages.
     Assign(Group, NodeId),
     /// A component here has handled a message.
-    Handled {
-        /// The subscriber's group.
-        group: Group,
-        /// The publisher's node.
-        publisher: NodeId,
-        /// The message's sequence number.
-        sequence: u64,
-        /// All lower sequence numbers are settled.
-        floor: u64,
-    },
+    Handled(Group, Remembered),
+    /// The sequences of messages below this one may be in use.
+    Reserve(u64),
     /// The last known addresses of peers.
     Remember(Vec<(NodeId, Vec<String>)>),
     /// The upper bound of the sequence numbers of this node's statements.
@@ -91,6 +85,7 @@ pub struct DiskContents {
     messages: BTreeMap<u64, StoredMessage>,
     groups: BTreeMap<Group, StoredGroup>,
     handled: BTreeMap<(Group, NodeId), (u64, BTreeSet<u64>)>,
+    handled_runs: BTreeMap<(Group, NodeId), BTreeSet<(u64, u64)>>,
     next: u64,
     remembered: Vec<(NodeId, Vec<String>)>,
     said: u64,
@@ -127,7 +122,12 @@ impl Disk {
         let takes_room = ops.iter().any(|op| {
             !matches!(
                 op,
-                Op::Remember(_) | Op::Said(_) | Op::Versions(_) | Op::Sites(_) | Op::Settle(..)
+                Op::Remember(_)
+                    | Op::Said(_)
+                    | Op::Versions(_)
+                    | Op::Sites(_)
+                    | Op::Settle(..)
+                    | Op::Reserve(_)
             )
         });
         if self.is_full && takes_room {
@@ -219,6 +219,13 @@ impl DiskContents {
         &self.sites
     }
 
+    /// The runs of settled messages, each as its first and last sequence.
+    pub(crate) fn handled_runs(
+        &self,
+    ) -> impl Iterator<Item = (&(Group, NodeId), &BTreeSet<(u64, u64)>)> {
+        self.handled_runs.iter()
+    }
+
     /// The messages that components have handled.
     pub fn handled(&self) -> impl Iterator<Item = (&(Group, NodeId), &(u64, BTreeSet<u64>))> {
         self.handled.iter()
@@ -280,11 +287,18 @@ impl DiskContents {
             }
             Op::Settle(group, sequence, how) => self.settle(&group, sequence, &how),
             Op::Assign(group, node) => self.groups.entry(group).or_default().node = Some(node),
-            Op::Handled { group, publisher, sequence, floor } => {
-                let (known, handled) = self.handled.entry((group, publisher)).or_default();
+            Op::Reserve(below) => self.next = self.next.max(below),
+            Op::Handled(group, Remembered { id, floor, run_from, .. }) => {
+                let (stream, sequence) = ((group, id.publisher), id.sequence);
+                if let Some(first) = run_from {
+                    let runs = self.handled_runs.entry(stream.clone()).or_default();
+                    runs.insert((first, sequence));
+                    runs.retain(|(_, last)| *last >= floor);
+                }
+                let (known, handled) = self.handled.entry(stream).or_default();
                 *known = floor.max(*known);
                 *handled = handled.split_off(known);
-                if sequence >= *known {
+                if sequence >= *known && run_from.is_none() {
                     handled.insert(sequence);
                 }
             }

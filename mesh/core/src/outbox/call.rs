@@ -13,6 +13,10 @@ use super::Sending;
 pub const CONTRACT: &str = "wattle:messaging/incoming-handler";
 /// The function under which durable messages travel.
 pub const DELIVERY_FUNCTION: &str = "handle";
+/// The function for those in envelopes. A node of 0.3 refuses it, rather than pass an envelope to a handler.
+pub const WRAPPED_DELIVERY_FUNCTION: &str = "handle-wrapped";
+/// Timeout for the answer to a question of a log.
+pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the reply to a delivery. A handler may take minutes.
 pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -51,6 +55,9 @@ impl Sending {
         if let Some(origin) = &self.on_behalf {
             (first, floor) = (origin.publisher, origin.floor);
             messages.iter_mut().zip(&origin.sequences).for_each(|(one, theirs)| one.0 = *theirs);
+        }
+        for ((_, body), envelope) in messages.iter_mut().zip(&self.envelopes) {
+            *body = envelope.wrap(std::mem::take(body));
         }
         Delivery {
             publisher,

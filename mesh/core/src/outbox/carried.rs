@@ -23,11 +23,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::{Group, GroupSite, MessageId};
+use wattle_contracts::record::Retries;
 use wattle_contracts::wire;
 
 pub use self::batch::{Batch, BatchError, CarriedMessage, Pass};
 pub use self::gap::Gap;
 pub use self::packing::{Draft, PackRequest, Packing};
+pub(super) use self::position::is_parked_across_gap;
 pub use self::taking::{Intake, IntakeProblem};
 use super::{Action, Epoch, Outbox, OutboxTime, Reach, SequenceMap, Settled};
 use crate::time::Time;
@@ -243,6 +245,14 @@ impl<R: Reach> Reach for SameChoice<'_, R> {
     fn is_closed(&self, site: &GroupSite) -> bool {
         self.reach.is_closed(site)
     }
+
+    fn reads_envelopes(&self, node: NodeId) -> bool {
+        self.reach.reads_envelopes(node)
+    }
+
+    fn retries(&self, group: &Group) -> Retries {
+        self.reach.retries(group)
+    }
 }
 
 impl Outbox {
@@ -299,6 +309,7 @@ impl Outbox {
     ) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
         let (carried, group, config) = (&mut self.carried, &key.group, &self.config);
+        let first_action = actions.len();
         if key.origin.is_none() && !carried.crossings.contains_key(&key) {
             queue.send(now, group, config, self.next, reach, actions);
         } else {
@@ -311,6 +322,10 @@ impl Outbox {
                         carried.update(&key, actions, |crossing| crossing.node = Some(node));
                     }
                     (Action::Deliver(mut sending), Some(publisher)) => {
+                        for from in sending.envelopes.iter_mut().flat_map(|it| &mut it.settled_from)
+                        {
+                            *from = carried.in_stream(from.saturating_sub(1)).saturating_add(1);
+                        }
                         let sequences = sending.sequences.iter().map(|own| carried.in_stream(*own));
                         sending.on_behalf = Some(OnBehalf {
                             publisher,
@@ -325,5 +340,18 @@ impl Outbox {
             }
         }
         self.due.extend(queue.wake_at(now, config).map(|at| (at, key)));
+
+        for action in actions.iter_mut().skip(first_action) {
+            if let Action::Deliver(sending) = action
+                && !sending.envelopes.is_empty()
+            {
+                let from_logs = self.log_envelopes(sending);
+                sending
+                    .envelopes
+                    .iter_mut()
+                    .zip(from_logs)
+                    .for_each(|(envelope, log)| envelope.log = log);
+            }
+        }
     }
 }

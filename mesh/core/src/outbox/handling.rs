@@ -6,10 +6,12 @@ use std::vec;
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, MessageId, Stamp};
+use wattle_contracts::message::{
+    Delivery, DeliveryReply, DeliveryStop, Envelope, FromLog, Group, MessageId, Stamp,
+};
 use wattle_contracts::wire::reasons::Reason;
 
-use super::{Inbox, Refused};
+use super::{Inbox, Refused, Remembered};
 use crate::time::Time;
 
 /// Time after which a delivery begins no further message, so that the publisher learns of its
@@ -32,7 +34,7 @@ pub struct Handling {
     messages: vec::IntoIter<(u64, Vec<u8>)>,
     begun: Time,
     /// The message that the component is handling.
-    current: Option<u64>,
+    current: Option<Memory>,
     handled: u32,
     /// Number of handled messages that are not on disk yet.
     unwritten: usize,
@@ -40,6 +42,37 @@ pub struct Handling {
     stopped: Option<DeliveryStop>,
     /// Whether no further message is begun.
     is_over: bool,
+}
+
+/// How a node remembers that it has handled a message.
+#[derive(Debug, Clone, Copy)]
+enum Memory {
+    /// By the sequence of the delivery.
+    Single(u64),
+    /// As the end of a run that begins at `first`.
+    Run { id: MessageId, first: u64, floor: u64 },
+    /// Not at all: its inbox does, and can go back in time without this node.
+    InInbox,
+}
+
+/// A durable message without its body, as its publisher has sent it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Arrival {
+    /// The receiving group.
+    pub group: Group,
+    /// Its identity.
+    pub stamp: Stamp,
+    /// Whether it is a row of a log, which can send it again.
+    pub is_row: bool,
+    /// What that log has added for this delivery.
+    pub log: Option<FromLog>,
+}
+
+impl Arrival {
+    /// Whether there is no message, and the sender only asks the inbox for its position.
+    pub fn is_question(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.question.is_some())
+    }
 }
 
 /// The conditions for beginning the next message, which only the driver knows.
@@ -100,7 +133,13 @@ impl Handling {
             return Next::End;
         }
         let Some((sequence, body)) = self.messages.next() else { return self.stop(None) };
-        if inbox.is_settled(&self.group, self.publisher, sequence) {
+        let memory = self.memory(sequence, &body);
+        let known_as = match memory {
+            Memory::Single(sequence) => Some(self.id(sequence)),
+            Memory::Run { id, .. } => Some(id),
+            Memory::InInbox => None,
+        };
+        if known_as.is_some_and(|id| inbox.is_settled(&self.group, id.publisher, id.sequence)) {
             self.handled += 1;
             return Next::Repeated;
         }
@@ -112,23 +151,36 @@ impl Handling {
             // Not begun, so that it may go to another node at once.
             return self.stop(Some(DeliveryStop::NotHere));
         }
-        self.current = Some(sequence);
+        self.current = Some(memory);
         Next::Handle(self.id(sequence), body)
     }
 
     /// The identity and the body of a message from [`Handling::next`], as its publisher gave them.
-    pub fn open(&self, id: MessageId, body: Vec<u8>) -> (Stamp, Vec<u8>) {
-        let (stamp, body) = Stamp::split(body);
-        (stamp.unwrap_or(Stamp { id, floor: self.floor }), body)
+    pub fn open(&self, id: MessageId, mut body: Vec<u8>) -> (Arrival, Vec<u8>) {
+        let (Envelope { log, .. }, stamped) = Envelope::split(&body);
+        let (stamp, published) = Stamp::split(stamped);
+        body.drain(..body.len() - published.len());
+
+        let is_row = stamp.is_some();
+        let stamp = stamp.unwrap_or(Stamp { id, floor: self.floor, deadline: None });
+        (Arrival { group: self.group.clone(), stamp, is_row, log }, body)
     }
 
-    /// Records that the component has handled its message. Returns the message's id and the floor,
-    /// which the driver stores together and then reports to [`Handling::written`].
-    pub fn handled(&mut self, inbox: &mut Inbox) -> Option<(MessageId, u64)> {
-        let sequence = self.current.take()?;
+    /// Records that the component has handled its message. Returns what the driver must store,
+    /// and then report to [`Handling::written`].
+    pub fn handled(&mut self, inbox: &mut Inbox) -> Option<Remembered> {
+        let memory = self.current.take()?;
         self.handled += 1;
+        let remembered = match memory {
+            Memory::Single(sequence) => {
+                let floor = inbox.handled(&self.group, self.publisher, sequence);
+                Remembered::single(self.id(sequence), floor)
+            }
+            Memory::Run { id, first, floor } => inbox.handled_run(&self.group, id, first, floor),
+            Memory::InInbox => return None,
+        };
         self.unwritten += 1;
-        Some((self.id(sequence), inbox.handled(&self.group, self.publisher, sequence)))
+        Some(remembered)
     }
 
     /// Records that the component has not handled its message, so that the later ones must wait.
@@ -140,6 +192,13 @@ impl Handling {
             // The message is not at fault. Every version retries this reply without counting a try.
             _ if Reason::Outage.matches(&error.message) => {
                 (DeliveryStop::Busy(error.message.clone()), true)
+            }
+            // The publisher recognizes these by their beginning.
+            _ if Reason::Rejected.matches(&error.message) => {
+                (DeliveryStop::Failed(error.message.clone()), true)
+            }
+            _ if Reason::Late.matches(&error.message) => {
+                (DeliveryStop::Failed(error.message.clone()), false)
             }
             _ => (DeliveryStop::Failed(error.to_string()), true),
         };
@@ -183,6 +242,19 @@ impl Handling {
     /// Lets the next delivery of the same publisher, group and subject begin.
     pub fn end(&self, inbox: &mut Inbox) {
         inbox.end(&self.group, self.publisher, &self.subject);
+    }
+
+    fn memory(&self, sequence: u64, body: &[u8]) -> Memory {
+        let (Envelope { settled_from, log }, stamped) = Envelope::split(body);
+        match (log, Stamp::split(stamped).0, settled_from) {
+            (Some(log), ..) if log.inbox.is_some() => Memory::InInbox,
+            // The sequence of a row changes when its node restarts, and its id does not.
+            (Some(log), Some(Stamp { id, floor, .. }), _) if log.is_first => {
+                Memory::Run { id, first: id.sequence, floor }
+            }
+            (.., Some(first)) => Memory::Run { id: self.id(sequence), first, floor: self.floor },
+            (.., None) => Memory::Single(sequence),
+        }
     }
 
     fn stop(&mut self, why: Option<DeliveryStop>) -> Next {

@@ -3,13 +3,38 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::Group;
+use wattle_contracts::message::{Group, MessageId};
 
 use super::{Epoch, Refused};
 
 /// Maximum number of handled messages remembered per publisher, group and epoch. A well-behaved
 /// publisher stays below it ([`super::Config::window`]).
-const MAX_AHEAD: usize = 4096;
+pub(super) const MAX_AHEAD: usize = 4096;
+
+/// Maximum number of runs remembered per publisher, group and epoch. The lowest is forgotten first: its messages are the least
+/// likely to come again, and would then be handled again.
+const MAX_RUNS: usize = 65_536;
+
+/// What a node stores when it has handled a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Remembered {
+    /// The message.
+    pub id: MessageId,
+    /// Its publisher's messages for the group below this sequence, within its epoch, are settled.
+    pub floor: u64,
+    /// The first sequence of a run of settled messages that ends with this one. Runs are stored apart from single messages,
+    /// and merged where they touch.
+    pub run_from: Option<u64>,
+    /// The first sequence of a run that is to be deleted.
+    pub forgotten: Option<u64>,
+}
+
+impl Remembered {
+    /// A single message.
+    pub fn single(id: MessageId, floor: u64) -> Self {
+        Self { id, floor, run_from: None, forgotten: None }
+    }
+}
 
 /// Knows which durable messages this node has handled, so that none is handled twice.
 #[derive(Debug, Default)]
@@ -32,6 +57,32 @@ struct Window {
     floor: u64,
     /// Handled, at or above the floor.
     handled: BTreeSet<u64>,
+    /// Runs of settled messages that end at or above the floor: the last sequence of each, by its first.
+    runs: BTreeMap<u64, u64>,
+}
+
+impl Window {
+    /// Adds a run. Returns the first sequence of one that had to be forgotten.
+    fn add_run(&mut self, mut first: u64, mut last: u64) -> Option<u64> {
+        while let Some((&start, &end)) = self.runs.range(..=last.saturating_add(1)).next_back()
+            && end.saturating_add(1) >= first
+        {
+            self.runs.remove(&start);
+            first = first.min(start);
+            last = last.max(end);
+        }
+        self.runs.insert(first, last);
+        (self.runs.len() > MAX_RUNS)
+            .then(|| self.runs.pop_first())
+            .flatten()
+            .map(|(first, _)| first)
+    }
+
+    fn contains(&self, sequence: u64) -> bool {
+        sequence < self.floor
+            || self.handled.contains(&sequence)
+            || self.runs.range(..=sequence).next_back().is_some_and(|(_, last)| sequence <= *last)
+    }
 }
 
 impl Stream {
@@ -53,6 +104,9 @@ impl Stream {
         if floor > window.floor {
             window.floor = floor;
             window.handled = window.handled.split_off(&floor);
+            while window.runs.first_key_value().is_some_and(|(_, last)| *last < floor) {
+                window.runs.pop_first();
+            }
         }
     }
 
@@ -76,6 +130,11 @@ impl Inbox {
         }
     }
 
+    /// Adds a run of settled messages from the disk.
+    pub fn load_run(&mut self, group: Group, publisher: NodeId, first: u64, last: u64) {
+        self.streams.entry((group, publisher)).or_default().window(last).add_run(first, last);
+    }
+
     /// Begins a delivery. Until [`Inbox::end`], no other of the same subject can begin.
     pub(super) fn begin(
         &mut self,
@@ -96,12 +155,29 @@ impl Inbox {
     pub(super) fn is_settled(&self, group: &Group, publisher: NodeId, sequence: u64) -> bool {
         let stream = self.streams.get(&(group.clone(), publisher));
         let window = stream.and_then(|stream| stream.windows.get(&Epoch::of(sequence)));
-        window.is_some_and(|window| sequence < window.floor || window.handled.contains(&sequence))
+        window.is_some_and(|window| window.contains(sequence))
     }
 
     /// A message was handled. Returns the floor of its epoch, to be written to disk together with it.
     pub(super) fn handled(&mut self, group: &Group, publisher: NodeId, sequence: u64) -> u64 {
         self.streams.entry((group.clone(), publisher)).or_default().insert(sequence)
+    }
+
+    /// Like [`Inbox::handled`], if the messages from `first` up to this one are settled, and those below `floor`.
+    pub(super) fn handled_run(
+        &mut self,
+        group: &Group,
+        id: MessageId,
+        first: u64,
+        floor: u64,
+    ) -> Remembered {
+        let stream = self.streams.entry((group.clone(), id.publisher)).or_default();
+        let start = *Epoch::of(id.sequence).sequences().start();
+        stream.raise_floor(floor.clamp(start, id.sequence));
+        let first = first.clamp(start, id.sequence);
+        let window = stream.window(id.sequence);
+        let forgotten = window.add_run(first, id.sequence);
+        Remembered { id, floor: window.floor, run_from: Some(first), forgotten }
     }
 
     /// Ends a delivery, however far it got.

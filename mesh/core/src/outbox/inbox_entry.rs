@@ -2,26 +2,40 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::{Group, InboxEntry, Stamp};
+use wattle_contracts::message::{Group, InboxEntry, InboxKey, MessageId, Stamp};
+use wattle_contracts::record::StoreInstance;
+use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::reasons::Reason;
 
-use super::Epoch;
 use super::transactional::sql_links;
-use crate::desired_state::DesiredState;
+use super::{Arrival, Epoch};
+use crate::desired_state::{DesiredState, Target};
 use crate::links::Import;
 
-/// The entry that `component` must record for a message of `group`; `None` if the group has no inbox.
+/// An inbox forgets old runs with one in this many messages, since that takes two more statements.
+const FORGET_INTERVAL: u64 = 61;
+
+/// The entry that `component` must record for a message that arrives at `now`; `None` if its group has no inbox. Fails if
+/// the handler must not get the message.
 pub fn inbox_entry(
     desired: &DesiredState,
     component: &ComponentId,
-    group: &Group,
-    Stamp { id, floor }: Stamp,
+    arrival: &Arrival,
+    now: UnixMillis,
 ) -> Result<Option<InboxEntry>, CallError> {
-    let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
-    let mut of_group = subscriptions.filter(|subscription| subscription.group == group.name);
-    let Some(inbox) = of_group.find_map(|subscription| subscription.inbox.as_ref()) else {
-        return Ok(None);
+    let Arrival { group, stamp: Stamp { id, floor, deadline }, is_row, log } = arrival;
+    let inbox = inbox_of(desired, component, group);
+    let name = inbox.as_ref().map(inbox_name);
+    if log.as_ref().is_some_and(|log| log.inbox != name) {
+        let why = Reason::OtherInbox.with(name.unwrap_or_default());
+        return Err(CallError::new(ErrorKind::Overloaded, why));
+    }
+
+    let is_late = deadline.is_some_and(|deadline| deadline < now);
+    let Some(StoreInstance { store, .. }) = inbox else {
+        let late = || CallError::new(ErrorKind::Deadline, Reason::Late.to_string());
+        return if is_late { Err(late()) } else { Ok(None) };
     };
-    let store = ComponentId::new(component.app.clone(), inbox.clone());
     let mut links = sql_links(desired, component).into_iter().flat_map(Import::targets);
     let link = links.find(|link| link.to == store).ok_or_else(|| {
         let message = format!(
@@ -30,14 +44,60 @@ pub fn inbox_entry(
         );
         CallError::new(ErrorKind::NotLinked, message)
     })?;
+
     // A floor counts only within its epoch.
     let first = *Epoch::of(id.sequence).sequences().start();
-    let number = |sequence: u64| i64::try_from(sequence - first).unwrap_or(i64::MAX);
-    let floor = if (first..=id.sequence).contains(&floor) { floor } else { first };
+    let as_floor = |sequence: u64| {
+        let is_valid = (first..=id.sequence).contains(&sequence);
+        if is_valid { number(sequence - first) } else { 0 }
+    };
+    // A row below the floor may come again, for as long as its log retains it.
+    let never_again = log.as_ref().map(|log| log.retained_from).or((!is_row).then_some(*floor));
+    let never_again = never_again.filter(|_| id.sequence.is_multiple_of(FORGET_INTERVAL));
+    let asked = log.as_ref().and_then(|log| log.question.as_ref());
+    let after = log.iter().flat_map(|log| log.after.iter());
     Ok(Some(InboxEntry {
         database: link.name.to_string(),
-        stream: format!("{group} {} {first}", id.publisher),
-        sequence: number(id.sequence),
-        floor: number(floor),
+        key: asked.is_none().then(|| key(group, *id)),
+        floor: as_floor(*floor),
+        forget_below: never_again.map(as_floor).filter(|below| *below > 0),
+        after: after.map(|earlier| key(asked.unwrap_or(group), earlier)).collect(),
+        formerly: log.iter().flat_map(|log| &log.formerly).map(|former| key(former, *id)).collect(),
+        is_late,
     }))
+}
+
+/// The name by which senders tell one inbox from another. They store it.
+pub(super) fn inbox_name(StoreInstance { store, site }: &StoreInstance) -> String {
+    site.as_ref().map_or_else(|| store.to_string(), |site| format!("{store} {site}"))
+}
+
+/// The store that is the inbox of `group` on this node.
+fn inbox_of(
+    desired: &DesiredState,
+    component: &ComponentId,
+    group: &Group,
+) -> Option<StoreInstance> {
+    let subscriptions = desired.app(&component.app)?.subscriptions.iter();
+    let mut of_group = subscriptions.filter(|subscription| subscription.group == group.name);
+    let name = of_group.find_map(|subscription| subscription.inbox.clone())?;
+    let store = ComponentId::new(component.app.clone(), name);
+    let per = match desired.target(&store) {
+        Ok(Target::Provider(spec)) => spec.per.as_deref(),
+        _ => None,
+    };
+    let at_site = StoreInstance::of(store.clone(), per, desired.labels());
+    Some(at_site.unwrap_or(StoreInstance { store, site: None }))
+}
+
+fn key(group: &Group, id: MessageId) -> InboxKey {
+    let first = *Epoch::of(id.sequence).sequences().start();
+    InboxKey {
+        stream: format!("{group} {} {first}", id.publisher),
+        sequence: number(id.sequence - first),
+    }
+}
+
+fn number(sequence: u64) -> i64 {
+    i64::try_from(sequence).unwrap_or(i64::MAX)
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use wattle_contracts::record::Retries;
+
 /// Interval of the check for expired messages.
 pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after a failure to store which messages are settled.
@@ -23,7 +25,7 @@ pub struct Config {
     /// Maximum backoff between two tries.
     pub last_retry: Duration,
     /// Maximum number of a group's messages that a receiver must remember: those sent but not known
-    /// to be settled, and those settled while an older one is not.
+    /// to be settled, and without envelopes also those settled while an older one is not.
     pub window: usize,
     /// Maximum number of a group's subjects in flight at once.
     pub lanes: usize,
@@ -35,6 +37,20 @@ pub struct Config {
     /// applies while the node is unreachable, or keeps responding that the component does not run
     /// there.
     pub move_after: Duration,
+}
+
+impl Config {
+    /// The settings for a subscription with these `retries`.
+    pub(super) fn with(&self, retries: Retries) -> Self {
+        let first_retry = retries.backoff_millis.map_or(self.first_retry, Duration::from_millis);
+        let last_retry = retries.max_backoff_millis.map(Duration::from_millis);
+        Self {
+            tries: retries.attempts.unwrap_or(self.tries),
+            first_retry,
+            last_retry: last_retry.unwrap_or(self.last_retry.max(first_retry)),
+            ..self.clone()
+        }
+    }
 }
 
 impl Default for Config {

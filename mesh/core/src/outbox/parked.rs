@@ -18,14 +18,13 @@ impl Outbox {
             let (Some(held), Some(subject)) = (self.messages.get(old), subject) else { continue };
             let body = u64::from(held.size).saturating_sub(cost(&subject, 0));
             let body = usize::try_from(body).unwrap_or(usize::MAX);
+            let account = held.account;
             self.copies.hold(self.next, self.copies.id_of(old));
+            self.relink(old, self.next, time);
             if let Some(origin) = self.carried.origins.get(old).copied() {
                 self.carried.origins.insert(self.next, Origin { is_retried: true, ..origin });
             }
-            moved.push((
-                old,
-                self.accept(time, held.account, &subject, body, [group.clone()].into()),
-            ));
+            moved.push((old, self.accept(time, account, &subject, body, [group.clone()].into())));
         }
         moved
     }
@@ -33,6 +32,9 @@ impl Outbox {
     /// Reports whether the new sequences of [`Outbox::unpark`] have replaced the old ones on disk.
     pub fn unparked(&mut self, group: &Group, moved: &[(u64, u64)], on_disk: bool) {
         for (old, new) in moved {
+            if on_disk {
+                self.log_unparked(*new, group);
+            }
             self.written(*new, on_disk);
             self.left(group, *old, on_disk);
         }
@@ -48,6 +50,9 @@ impl Outbox {
     /// not, they are parked again.
     pub fn dropped(&mut self, group: &Group, sequences: &[u64], on_disk: bool) {
         for sequence in sequences {
+            if on_disk {
+                self.log_dropped(*sequence, group);
+            }
             self.left(group, *sequence, on_disk);
         }
     }
@@ -56,7 +61,9 @@ impl Outbox {
     /// driver records them as [`Settled::Handled`], then calls [`Outbox::settled`] for each. A
     /// message that is in flight may still reach its handler, but is not sent again.
     pub fn drop_waiting(&mut self, group: &Group) -> Vec<u64> {
-        self.queues_mut(group).flat_map(Queue::drop_waiting).collect()
+        let sequences: Vec<u64> = self.queues_mut(group).flat_map(Queue::drop_waiting).collect();
+        sequences.iter().for_each(|sequence| self.log_dropped(*sequence, group));
+        sequences
     }
 
     fn left(&mut self, group: &Group, sequence: u64, on_disk: bool) {

@@ -9,9 +9,11 @@ use std::time::Duration;
 use rand::Rng;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
+use wattle_contracts::record::Retries;
 use wattle_contracts::wire::reasons::Reason;
 
 use self::held::Parked;
+use super::inbox::MAX_AHEAD;
 use super::{
     Action, Config, SendOutcome, Sending, SequenceMap, Settled, StoredGroup, backoff, cost,
 };
@@ -41,7 +43,7 @@ pub(super) struct Queue {
     stalled: BTreeSet<Subject>,
     /// The time since which lanes have been stalled at the current node.
     stalled_since: Option<Time>,
-    /// The settled messages above the oldest unsettled one.
+    /// The last settled messages above the oldest unsettled one, as far as a window can count them.
     ahead: BTreeSet<u64>,
     /// The messages that were sent, and may have been handled.
     doubt: BTreeSet<u64>,
@@ -49,6 +51,8 @@ pub(super) struct Queue {
     /// The parked messages whose requeueing or deletion is being stored.
     leaving: BTreeMap<u64, Parked>,
     expired: u64,
+    /// The settings of its subscriptions, as of the last delivery.
+    retries: Retries,
     /// The node to which the messages go.
     node: Option<NodeId>,
     /// The time since which that node has been unreachable while messages are in doubt.
@@ -125,10 +129,19 @@ impl Queue {
     }
 
     pub(super) fn written(&mut self, sequence: u64) {
-        let Some(entry) = self.entries.get_mut(sequence) else { return };
+        let entry = self.entries.get_mut(sequence).filter(|entry| entry.state == State::Writing);
+        let Some(entry) = entry else { return };
         entry.state = State::Waiting;
         let subject = entry.subject.clone();
         self.refresh(&subject);
+    }
+
+    /// Continues with a message that has failed `attempts` times. It is in doubt if it is among the `first` messages.
+    pub(super) fn resume(&mut self, sequence: u64, attempts: u32, first: usize) {
+        self.entries.get_mut(sequence).into_iter().for_each(|entry| entry.tries = attempts);
+        if self.node.is_some() && self.entries.len() <= first {
+            self.doubt.insert(sequence);
+        }
     }
 
     /// Drops a message that was never on disk.
@@ -159,6 +172,7 @@ impl Queue {
             }
         }
         self.stalled.remove(&sending.subject);
+        let config = &config.with(self.retries);
         let again = match outcome {
             SendOutcome::Lost(why) => {
                 self.lost = self.lost.saturating_add(1);
@@ -216,21 +230,28 @@ impl Queue {
             _ => 1,
         });
         let (why, wait) = match stop {
+            // A node that carries a message can tell its publisher only that it is parked.
+            DeliveryStop::Failed(why)
+                if Reason::Late.matches(&why) && sending.on_behalf.is_none() =>
+            {
+                self.settle(&sending.group, *first, Settled::Expired, actions);
+                return None;
+            }
             DeliveryStop::Failed(why) => {
+                self.clear_doubt(&sending.subject);
+                let is_final = Reason::Rejected.matches(&why) || Reason::Late.matches(&why);
                 let tries = self.entries.get_mut(*first).map_or(0, |entry| {
                     entry.tries = entry.tries.saturating_add(1);
                     entry.tries
                 });
-                if tries >= config.tries {
+                if is_final || tries >= config.tries {
                     self.settle(&sending.group, *first, Settled::Parked(why), actions);
                     return None;
                 }
                 (why, backoff(tries, config.first_retry, config.last_retry, random))
             }
             DeliveryStop::Busy(why) if Reason::Outage.matches(&why) => {
-                // The node has not handled this message, and therefore none that follows it.
-                let subject = |sequence| self.entries.get(sequence).map(|entry| &entry.subject);
-                self.doubt.retain(|sequence| subject(*sequence) != Some(&sending.subject));
+                self.clear_doubt(&sending.subject);
                 self.stalled.insert(sending.subject.clone());
                 let most = config.last_retry.min(MAX_RESEND_DELAY);
                 (why, backoff(failures, config.first_retry, most, random))
@@ -245,6 +266,12 @@ impl Queue {
         };
         self.problem = Some(why);
         Some(wait)
+    }
+
+    /// Records that the node has not handled the first message of `subject`, and therefore none that follows it.
+    fn clear_doubt(&mut self, subject: &Subject) {
+        let subject_of = |sequence| self.entries.get(sequence).map(|entry| &entry.subject);
+        self.doubt.retain(|sequence| subject_of(*sequence) != Some(subject));
     }
 
     fn count_failures(&mut self, subject: &Subject, count: impl Fn(u32) -> u32) -> u32 {
@@ -297,7 +324,10 @@ impl Queue {
         self.bytes = self.bytes.saturating_sub(cost(&entry.subject, entry.size as usize));
         self.ahead.insert(sequence);
         let floor = self.floor(next);
-        self.ahead = self.ahead.split_off(&floor);
+        while self.ahead.first().is_some_and(|first| *first < floor) || self.ahead.len() > MAX_AHEAD
+        {
+            self.ahead.pop_first();
+        }
         Some(entry)
     }
 
@@ -344,6 +374,29 @@ impl Queue {
     /// Number of unsettled messages.
     pub(super) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    /// Number of failures of a message that is still to be delivered.
+    pub(super) fn attempts(&self, sequence: u64) -> Option<u32> {
+        self.entries
+            .get(sequence)
+            .filter(|entry| entry.state != State::Settling)
+            .map(|entry| entry.tries)
+    }
+
+    /// Whether a handler may have had the message.
+    pub(super) fn is_in_doubt(&self, sequence: u64) -> bool {
+        self.doubt.contains(&sequence)
+    }
+
+    /// Whether a subject waits after a failure.
+    pub(super) fn is_failing(&self) -> bool {
+        !self.later.is_empty()
+    }
+
+    /// Forgets the last error.
+    pub(super) fn clear_problem(&mut self) {
+        self.problem = None;
     }
 
     pub(super) fn sequences(&self) -> impl Iterator<Item = u64> {

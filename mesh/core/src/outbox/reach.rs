@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::record::Retries;
 
 use super::{Gap, OutboxTime};
 
@@ -18,6 +19,14 @@ pub trait Reach {
     /// Whether `site` is closed: see [`MessageRouter::is_closed`](super::MessageRouter::is_closed).
     fn is_closed(&self, _: &GroupSite) -> bool {
         false
+    }
+    /// Whether this node and `node` both run Wattle 0.4, and are not on trial.
+    fn reads_envelopes(&self, _node: NodeId) -> bool {
+        false
+    }
+    /// The settings of a group's subscriptions.
+    fn retries(&self, _: &Group) -> Retries {
+        Retries::default()
     }
     /// The air gap to the subscriber of a group: see [`MessageRouter::gap`](super::MessageRouter::gap).
     fn gap(&self, _: &Group) -> Option<Gap> {

@@ -98,6 +98,9 @@ pub fn check_delivery(
         let (component, group) = (target.clone(), group.clone());
         return Err(Refused::UnknownHandler { component, group });
     }
+    if delivery.is_question() {
+        return router.check_instance(group.site.as_ref(), target, *publisher);
+    }
     router.check_site(group.site.as_ref(), target, subject, *publisher)?;
     if router.is_uniform(&group.app) && !router.subscriptions.takes(group, subject) {
         let (group, subject) = (group.clone(), subject.clone());

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _, NodeId, Subject};
+use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _, Labels, NodeId, Subject};
 use wattle_contracts::message::{Address, Group, GroupSite};
 use wattle_contracts::record::{Hlc, QueueLimits};
 
@@ -51,6 +51,17 @@ pub enum SitePublishError {
         /// A group that would get the message.
         group: Group,
     },
+    /// No subscriber of a message for one site runs only at that site.
+    #[error(
+        "nothing at {site} subscribes to `{subject}`, as far as this node knows. The subscriber must have `per`, or an \
+         `on` that selects only that site. A shop knows only itself and the central sites: send through the office"
+    )]
+    NoSubscriber {
+        /// The site.
+        site: GroupSite,
+        /// The subject of the message.
+        subject: Subject,
+    },
     /// A message for all sites was published on a node that knows only its own.
     #[error(
         "`{0}` has an instance at each site, and this node knows only its own site and the central \
@@ -63,11 +74,6 @@ impl PublishedFrom {
     /// An operator's message, for one site or for all.
     pub fn operator(site: Option<GroupSite>) -> Self {
         Self { origin: MessageOrigin::Mesh, site, to: None, through: None }
-    }
-
-    /// Whether the message comes from a database's outbox, and so has a stamp.
-    pub fn is_relayed(&self) -> bool {
-        self.through.as_ref().is_some_and(|through| through.relayed.is_some())
     }
 
     /// A message of `publisher` through `provider`. If either is per-site, it is confined to this node's site.
@@ -115,7 +121,43 @@ impl<'a> MessageRouter<'a> {
         subject: &Subject,
         view: &impl MeshView,
     ) -> BTreeSet<Group> {
-        let (all, scope) = (self.subscriptions, from.site.as_ref());
+        let Some(Address { site, .. }) = &from.to else {
+            return self.within(from, from.site.as_ref(), subject, view);
+        };
+        let mut groups = self.within(from, Some(site), subject, view);
+        groups.retain(|group| self.runs_only_at(group, site, view));
+        groups
+    }
+
+    /// Whether the subscriber of `group` can't run outside `site`.
+    fn runs_only_at(&self, group: &Group, site: &GroupSite, view: &impl MeshView) -> bool {
+        let on = self.subscriptions.placement(group);
+        let is_eligible = |labels: &Labels| on.is_some_and(|on| on.matches(labels));
+        if let Some(own) = &group.site {
+            let mut nodes = self.sites.nodes_at(own);
+            return own == site
+                || nodes.all(|(_, labels)| !is_eligible(labels) || site.contains(labels));
+        }
+        if let Some(named) = on.and_then(|on| on.values(site.label())) {
+            return named.iter().all(|value| value == site.value());
+        }
+
+        let known = view.known_nodes().filter(|node| is_eligible(node.labels()));
+        let known = known.map(|node| site.contains(node.labels()));
+        let listed = self.sites.members().filter(|labels| is_eligible(labels));
+        let are_at_site: BTreeSet<bool> = known.chain(listed.map(|it| site.contains(it))).collect();
+        are_at_site == [true].into()
+    }
+
+    /// The shared queues of a message, and those of the sites within `scope`.
+    fn within(
+        &self,
+        from: &PublishedFrom,
+        scope: Option<&GroupSite>,
+        subject: &Subject,
+        view: &impl MeshView,
+    ) -> BTreeSet<Group> {
+        let all = self.subscriptions;
         let declared = all.recipients(&from.origin, subject);
         let mut groups = BTreeSet::new();
         for group in &declared {
@@ -158,6 +200,11 @@ impl<'a> MessageRouter<'a> {
         is_partial: bool,
     ) -> Result<BTreeSet<Group>, SitePublishError> {
         let groups = self.recipients(from, subject, view);
+        if let Some(Address { site, .. }) = &from.to {
+            let missing =
+                || SitePublishError::NoSubscriber { site: site.clone(), subject: subject.clone() };
+            return Some(groups).filter(|groups| !groups.is_empty()).ok_or_else(missing);
+        }
         // A component's site need not have each subscriber. An operator or a link names one that must.
         let is_addressed =
             from.through.is_none() || matches!(from.origin, MessageOrigin::Component(_));
@@ -186,7 +233,7 @@ impl<'a> MessageRouter<'a> {
     pub fn destination(&self, sending: &Sending, node: NodeId) -> Result<&'a ComponentId, Refused> {
         let Sending { group, subject, .. } = sending;
         let handler = self.handler(group, node).ok_or(Refused::Unsubscribed)?;
-        if node == self.me {
+        if node == self.me && sending.asks.is_none() {
             self.check_site(group.site.as_ref(), handler, subject, node)?;
         }
         Ok(handler)
@@ -230,6 +277,17 @@ impl<'a> MessageRouter<'a> {
         subject: &Subject,
         publisher: NodeId,
     ) -> Result<(), Refused> {
+        self.check_instance(site, target, publisher)?;
+        self.check_version(site, target, subject)
+    }
+
+    /// Checks that this node's instance of `target` is the one for messages of `publisher` that are addressed to `site`.
+    pub(super) fn check_instance(
+        &self,
+        site: Option<&GroupSite>,
+        target: &ComponentId,
+        publisher: NodeId,
+    ) -> Result<(), Refused> {
         let is_here = match (site, self.subscriptions.per(target)) {
             (Some(site), _) => self.is_at(self.me, site),
             (None, Some(label)) => {
@@ -237,9 +295,15 @@ impl<'a> MessageRouter<'a> {
             }
             (None, None) => true,
         };
-        if !is_here {
-            return Err(Refused::OtherSite { component: target.clone() });
-        }
+        if is_here { Ok(()) } else { Err(Refused::OtherSite { component: target.clone() }) }
+    }
+
+    fn check_version(
+        &self,
+        site: Option<&GroupSite>,
+        target: &ComponentId,
+        subject: &Subject,
+    ) -> Result<(), Refused> {
         if site.is_none() && self.is_uniform(&target.app) {
             return Ok(());
         }

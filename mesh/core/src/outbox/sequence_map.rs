@@ -88,6 +88,14 @@ impl<T> SequenceMap<T> {
         all.map(|(key, value)| (*key, value)).skip_while(move |(key, _)| *key < from)
     }
 
+    /// The highest key below `key`.
+    pub(super) fn key_before(&self, key: u64) -> Option<u64> {
+        self.chunks.range(..key).rev().find_map(|(_, chunk)| {
+            let (Ok(at) | Err(at)) = search(chunk, key);
+            chunk.get(at.checked_sub(1)?).map(|(before, _)| *before)
+        })
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
         self.iter().map(|(key, _)| key)
     }
@@ -116,6 +124,7 @@ mod tests {
                         prop_assert_eq!(map.remove(key), model.remove(&key));
                     }
                     prop_assert_eq!(map.get(key), model.get(&key));
+                    prop_assert_eq!(map.key_before(key), model.range(..key).next_back().map(|it| *it.0));
                 }
                 prop_assert_eq!(map.len(), model.len());
                 prop_assert!(map.iter().eq(model.iter().map(|(key, value)| (*key, value))));

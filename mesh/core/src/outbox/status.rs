@@ -6,7 +6,8 @@ use wattle_contracts::id::{CellName, NodeId, Subject};
 use wattle_contracts::message::Group;
 use wattle_contracts::quantity::format_millis;
 
-use super::{Gap, Outbox, OutboxTime, Queue, QueueKey};
+use super::log::lacks_subscription;
+use super::{Gap, LostMessages, Outbox, OutboxTime, Queue, QueueKey};
 
 /// The assumed time between two bundles, if a site declares none.
 const DEFAULT_TRIP: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -32,6 +33,10 @@ pub struct GroupStatus {
     pub problem: Option<String>,
     /// The air gap, if they wait for a bundle.
     pub gap: Option<GapStatus>,
+    /// Number of messages that are kept although nobody has ever subscribed to them.
+    pub unclaimed: usize,
+    /// The messages that its inbox has lost for good, until an operator dismisses them.
+    pub lost: Vec<LostMessages>,
 }
 
 /// The progress of messages that cross an air gap.
@@ -83,7 +88,10 @@ impl Outbox {
     pub fn status(&self, time: OutboxTime) -> Vec<GroupStatus> {
         let mut all: Vec<GroupStatus> = Vec::new();
         for (key, queue) in &self.queues {
-            let status = self.queue_status(key, queue, time);
+            let mut status = self.queue_status(key, queue, time);
+            if key.origin.is_none() {
+                self.add_log_status(&mut status);
+            }
             match all.last_mut().filter(|last| last.group == key.group) {
                 Some(last) => last.add(status),
                 None => all.push(status),
@@ -97,6 +105,11 @@ impl Outbox {
         let gap = self.carried.gaps.get(key);
         let arrived = self.carried.crossings.get(key).map_or(0, |crossing| crossing.arrived);
         let problem = match gap {
+            _ if lacks_subscription(&key.group) => Some(format!(
+                "`{0}` no longer subscribes to their subjects: subscribe again, hand them over with `wattle message \
+                 outbox move {0} GROUP`, or end the wait with `wattle message outbox drop {0} --waiting --everywhere`",
+                key.group.declared()
+            )),
             Some(gap) if !queue.is_vacated() => self.short_keep(queue, gap),
             _ => queue.problem().map(Into::into),
         };
@@ -113,6 +126,8 @@ impl Outbox {
                 cell: gap.peer.clone(),
                 arrived: queue.sequences().take_while(|sequence| *sequence <= arrived).count(),
             }),
+            unclaimed: 0,
+            lost: Vec::new(),
         }
     }
 

@@ -10,7 +10,7 @@ use wattle_contracts::id::{
 };
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{
-    App, BridgeDirection, BridgeSpec, OfflineSite, ProviderKind, QueueLimits, Record,
+    App, BridgeDirection, BridgeSpec, OfflineSite, ProviderKind, QueueLimits, Record, Retries,
     UpdateVerdicts,
 };
 
@@ -26,13 +26,14 @@ pub struct Subscriptions {
     components: BTreeMap<Group, ComponentId>,
     /// The subscriptions by the first token of their pattern; under `None` if that is a wildcard.
     patterns: BTreeMap<Option<String>, Vec<Subscription>>,
+    retries: BTreeMap<Group, Retries>,
     /// The outlets through which components publish to brokers. Each accepts every subject.
     outlets: BTreeSet<Group>,
     /// The patterns that bridges bring into the mesh, by the broker's provider.
     inward: BTreeMap<ComponentId, Vec<SubjectPattern>>,
     /// The components, providers and outlets that have an instance at each site.
     per_site: BTreeMap<ComponentId, SiteRule>,
-    /// The eligible nodes of each component and outlet, if any site exchanges bundles.
+    /// The eligible nodes of each component and outlet.
     placements: BTreeMap<ComponentId, LabelSelector>,
     offline: BTreeMap<CellName, OfflineSite>,
     /// The connected sites that may use bundles while their line is down.
@@ -127,7 +128,7 @@ impl Subscriptions {
     /// The subscriptions of `apps`, in a mesh in which these `sites` exchange bundles.
     pub fn with_offline_sites(apps: &[&App], sites: BTreeMap<CellName, OfflineSite>) -> Self {
         let mut placements = BTreeMap::new();
-        for app in apps.iter().filter(|_| !sites.is_empty()) {
+        for app in apps {
             let id = |name| ComponentId::new(app.name.clone(), name);
             placements.extend(handlers(app).map(|(name, _, on)| (id(name), on.clone())));
         }
@@ -144,6 +145,7 @@ impl Subscriptions {
             for spec in &app.subscriptions {
                 let group = Group::new(app.name.clone(), spec.group.clone());
                 all.components.insert(group.clone(), id(spec.component.clone()));
+                all.retries.insert(group.clone(), spec.retries);
                 let of = || match &spec.provider {
                     Some(provider) => Side::Broker(id(provider.clone())),
                     None => Side::Mesh,
@@ -244,6 +246,17 @@ impl Subscriptions {
         let is_handler = |group: &Group| self.component(group) == Some(component);
         self.outlets.iter().any(is_handler)
             || self.matching(subject).any(|subscription| is_handler(&subscription.group))
+    }
+
+    /// The attempts and the backoff of `group`.
+    pub fn retries(&self, group: &Group) -> Retries {
+        self.retries.get(&group.declared()).copied().unwrap_or_default()
+    }
+
+    /// Each pattern by which a group gets the mesh's own subjects.
+    pub(super) fn in_mesh(&self) -> impl Iterator<Item = (&Group, &SubjectPattern)> {
+        let all = self.patterns.values().flatten().filter(|one| !matches!(one.of, Side::Broker(_)));
+        all.map(|one| (&one.group, &one.pattern))
     }
 
     /// The subscriptions to `subject`, one for each pattern that matches.

@@ -19,7 +19,7 @@ const INSERT: &str = "INSERT INTO wattle_outbox (writer, sequence, provider, sit
      VALUES ($1, $2, $3, $4, $5, $6)";
 
 /// Number of hexadecimal digits in the name of a writer.
-const WRITER_DIGITS: usize = 24;
+pub(super) const WRITER_DIGITS: usize = 24;
 
 /// Numbers the messages that one process adds to outboxes.
 ///

@@ -50,6 +50,18 @@ impl EpochDirectory {
         self.0.keys()
     }
 
+    /// For each store, a number that changes when it is restored or gets another history.
+    pub fn fingerprints(&self) -> impl Iterator<Item = (&StoreInstance, u64)> {
+        let number = |(_, event): &(NodeId, StoreEvent)| match &event.kind {
+            StoreEventKind::Begun(lineage) => lineage.id,
+            StoreEventKind::Restored { at } => at.0,
+            _ => 0,
+        };
+        self.0.iter().map(move |(store, events)| {
+            (store, events.iter().map(number).fold(0, u64::wrapping_add))
+        })
+    }
+
     /// The histories of the store that has the name of `instance` now.
     pub fn of(&self, instance: &StoreInstance, deletions: &Deletions) -> Histories<'_> {
         let events = self.0.get(instance).map(Vec::as_slice).unwrap_or_default();

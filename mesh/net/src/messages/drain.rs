@@ -1,8 +1,14 @@
 //! Graceful shutdown: starts no new handlers, and waits for the running ones.
 
+use std::time::Duration;
+
 use tokio::sync::watch;
+use wattle_mesh_core::outbox::Order;
 
 use super::Messenger;
+
+/// Maximum time for which a stopping node waits until its logs have written their results.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tracks the active deliveries to this node's components.
 #[derive(Debug)]
@@ -58,6 +64,8 @@ impl Messenger {
         let mut state = self.inner.deliveries.state.subscribe();
         // Can't fail, because `self` owns the sender.
         let _ = state.wait_for(|state| state.active == 0).await;
+        // Without them, some messages are sent once more.
+        let _ = self.order(&Order::Record, RECORD_TIMEOUT).await;
         self.note_clock().await;
         self.save_sites(None).await;
     }

@@ -276,7 +276,7 @@ impl Messenger {
             return Err(CallError::new(ErrorKind::Unreachable, "this node is shutting down"));
         }
         let site = self.cell_of(publisher);
-        let message = DeliveredMessage { subject, body, id: None, site, queue: None, trace };
+        let message = DeliveredMessage { subject, body, id: None, site, arrival: None, trace };
         self.inner.handler.handle(target, message).await
     }
 }

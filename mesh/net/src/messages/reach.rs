@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject, SubjectPattern};
 use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::record::Retries;
+use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::outbox::{
-    Gap, MessageRouter, OutboxTime, PublishedFrom, Reach, SiteDirectory, Subscriptions,
+    Gap, MessageRouter, OutboxTime, PublishedFrom, Reach, Routes, SiteDirectory, SitePublishError,
+    Subscriptions,
 };
 
 use super::{MeshPublishError, MessageHandler, Messenger};
@@ -61,7 +64,7 @@ impl ReachNow {
         from: &PublishedFrom,
         subject: &Subject,
     ) -> Result<BTreeSet<Group>, MeshPublishError> {
-        Ok(self.router().checked_recipients(from, subject, &*self.view, self.view.is_partial)?)
+        Ok(Routes::recipients(self, from, subject)?)
     }
 
     /// The best node for a message of `group`, and the component that handles it there.
@@ -75,7 +78,35 @@ impl ReachNow {
     }
 }
 
+impl Routes for ReachNow {
+    fn router(&self) -> MessageRouter<'_> {
+        self.router()
+    }
+
+    fn recipients(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+    ) -> Result<BTreeSet<Group>, SitePublishError> {
+        self.router().checked_recipients(from, subject, &*self.view, self.view.is_partial)
+    }
+
+    /// A log needs 0.3 on all nodes, so one that seems older has only not reported its version yet.
+    fn all_read_envelopes(&self) -> bool {
+        self.view.nodes.values().all(|node| !(RELEASE_0_3..RELEASE_0_4).contains(&node.reads))
+    }
+}
+
 impl Reach for ReachNow {
+    fn reads_envelopes(&self, node: NodeId) -> bool {
+        let reads = |node| self.view.node(node).is_some_and(|node| node.reads >= RELEASE_0_4);
+        reads(self.me) && reads(self.mesh.present(node))
+    }
+
+    fn retries(&self, group: &Group) -> Retries {
+        self.subscriptions.retries(group)
+    }
+
     fn connected(&self, node: NodeId) -> bool {
         let node = self.mesh.present(node);
         node == self.me || self.view.node(node).is_some_and(|node| node.is_reachable())

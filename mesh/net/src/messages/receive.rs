@@ -150,10 +150,19 @@ impl Messenger {
                 }
                 Next::End => break,
             };
-            let (stamp, body) = handling.open(id, body);
-            let (subject, queue) = (handling.subject().clone(), handling.group().clone());
-            let (id, queue) = (Some(stamp.id), Some((queue, stamp.floor)));
-            let message = DeliveredMessage { subject, body, id, site: site.clone(), queue, trace };
+            let (arrival, body) = handling.open(id, body);
+            let is_question = arrival.is_question();
+            let site = arrival.log.as_ref().and_then(|log| log.site.clone()).or(site.clone());
+            let subject = handling.subject().clone();
+            let id = Some(arrival.stamp.id);
+            let message = DeliveredMessage {
+                subject,
+                body,
+                id,
+                site,
+                arrival: Some(Box::new(arrival)),
+                trace,
+            };
             if let Err(error) = self.inner.handler.handle(component, message).await {
                 if handling.not_handled(&error) {
                     one_more(&self.inner.counters.failed);
@@ -161,13 +170,13 @@ impl Messenger {
                 }
                 continue;
             }
-            one_more(&self.inner.counters.handled);
-            let Some((id, floor)) = handling.handled(&mut self.inbox()) else { continue };
+            if !is_question {
+                one_more(&self.inner.counters.handled);
+            }
+            let Some(remembered) = handling.handled(&mut self.inbox()) else { continue };
             let (store, group) = (Arc::clone(&self.inner.store), handling.group().clone());
             // Start the write now and await it later, so that the next message does not wait for the disk.
-            let write =
-                async move { store.handled(&group, id.publisher, id.sequence, floor).await };
-            writes.spawn(write);
+            writes.spawn(async move { store.handled(&group, remembered).await });
         }
         for written in writes.join_all().await {
             handling.written(written);

@@ -162,7 +162,7 @@ impl Messenger {
         trace: TraceContext,
     ) -> Reply {
         let site = self.cell_of(publisher);
-        let message = DeliveredMessage { subject, body, id: None, site, queue: None, trace };
+        let message = DeliveredMessage { subject, body, id: None, site, arrival: None, trace };
         let (reply, mut replied) = oneshot::channel();
         let (inner, component) = (Arc::clone(&self.inner), target.clone());
         // Spawned, so that the handler continues after its reply, and after its sender has given up.

@@ -2,16 +2,18 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use wattle_contracts::call::TraceContext;
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::call::CallHeader;
+use wattle_contracts::id::NodeId;
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Receipt};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL, Pass,
-    SendOutcome, Sending, Settled, check_delivery,
+    Action, Bodies, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
+    Pass, QUESTION_TIMEOUT, SendOutcome, Sending, Settled, WRAPPED_DELIVERY_FUNCTION,
+    check_delivery,
 };
 
 use super::Messenger;
@@ -31,6 +33,7 @@ impl Messenger {
             let outbox = &mut self.outbox().0;
             outbox.set_limits(reach.router());
             if has_new_reach {
+                outbox.review_logs();
                 outbox.step(now, time, &reach, &mut actions);
             } else {
                 outbox.step_changed(now, time, &reach, &mut actions);
@@ -85,7 +88,7 @@ impl Messenger {
     fn note(&self, group: &Group, sequence: u64, how: &Settled) {
         let counters = &self.inner.counters;
         match how {
-            Settled::Handled => one_more(&counters.acknowledged),
+            Settled::Handled => {}
             Settled::Expired => {
                 one_more(&counters.expired);
                 tracing::warn!(%group, sequence, "a message expired, and was dropped");
@@ -114,12 +117,19 @@ impl Messenger {
 
     async fn deliver(&self, sending: Sending) {
         let outcome = self.send(&sending).await;
+        let acknowledged = match &outcome {
+            SendOutcome::Answered(reply) if sending.asks.is_none() => {
+                u64::from(reply.handled).min(sending.sequences.len() as u64)
+            }
+            _ => 0,
+        };
         let now = self.now();
         let mut actions = Vec::new();
         {
             let (outbox, random) = &mut *self.outbox();
             outbox.outcome(now, &sending, outcome, random, &mut actions);
         }
+        self.inner.counters.acknowledged.fetch_add(acknowledged, Ordering::Relaxed);
         self.act(actions);
         self.inner.wake.notify_one();
     }
@@ -132,12 +142,9 @@ impl Messenger {
             Err(refused) => return refused.into(),
         };
         let (trace, sequences) = self.inner.traces.together(&sending.sequences);
-        let messages = match self.bodies(sequences).await {
-            Ok(messages) => messages,
-            Err(why) => {
-                let stopped = Some(DeliveryStop::Failed(why));
-                return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
-            }
+        let messages = match self.bodies(sending, sequences.len()).await {
+            Ok(bodies) => sequences.iter().copied().zip(bodies).collect(),
+            Err(reply) => return SendOutcome::Answered(reply),
         };
         let delivery = sending.delivery(self.me(), self.inner.mesh.first(self.me()), messages);
         if to == self.me() {
@@ -152,17 +159,19 @@ impl Messenger {
             return SendOutcome::Answered(self.receive(component, delivery, trace).await);
         }
         let pass = sending.on_behalf.as_ref().and_then(|origin| origin.pass.as_deref());
-        self.send_away(to, &component, (delivery, pass), trace).await
+        let is_wrapped = !sending.envelopes.is_empty();
+        let function = if is_wrapped { WRAPPED_DELIVERY_FUNCTION } else { DELIVERY_FUNCTION };
+        let timeout = if sending.asks.is_some() { QUESTION_TIMEOUT } else { DELIVERY_TIMEOUT };
+        self.send_away(to, self.header(&component, function, timeout, trace), delivery, pass).await
     }
 
     async fn send_away(
         &self,
         to: NodeId,
-        component: &ComponentId,
-        (mut delivery, pass): (Delivery, Option<&Pass>),
-        trace: TraceContext,
+        header: CallHeader,
+        mut delivery: Delivery,
+        pass: Option<&Pass>,
     ) -> SendOutcome {
-        let header = self.header(component, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, trace);
         let mesh = &self.inner.mesh;
         // A direct connection authenticates the sender, so only relayed deliveries are signed.
         let mut signed = None;
@@ -193,15 +202,25 @@ impl Messenger {
         }
     }
 
-    /// Loads the bodies of the messages, up to the first one that is missing.
-    async fn bodies(&self, sequences: &[u64]) -> Result<Vec<(u64, Vec<u8>)>, String> {
-        let bodies = self.inner.store.bodies(sequences).await;
-        let bodies = bodies.map_err(|error| error.to_string())?;
-        let found = sequences.iter().copied().zip(bodies);
-        let found = found.map_while(|(sequence, body)| Some((sequence, body?)));
-        let found: Vec<_> = found.collect();
+    /// Loads the bodies of the first messages, which are `most` at most. Without any, the reply is that of the delivery.
+    async fn bodies(&self, sending: &Sending, most: usize) -> Result<Vec<Vec<u8>>, DeliveryReply> {
+        let place = self.outbox().0.bodies(sending);
+        let count = match place {
+            Bodies::OnDisk(count) => count.min(most),
+            Bodies::Ready(bodies) => return Ok(bodies),
+            Bodies::InLog(query) => {
+                let result = self.inner.handler.read_log(&query.log, query.statement.clone()).await;
+                return self.outbox().0.bodies_read(query, result);
+            }
+        };
+
+        let failed = |why| DeliveryReply { handled: 0, stopped: Some(DeliveryStop::Failed(why)) };
+        let bodies =
+            self.inner.store.bodies(sending.sequences.get(..count).unwrap_or_default()).await;
+        let bodies = bodies.map_err(|error| failed(error.to_string()))?;
+        let found: Vec<Vec<u8>> = bodies.into_iter().map_while(|body| body).collect();
         if found.is_empty() {
-            Err("its body is no longer on this node's disk".into())
+            Err(failed("its body is no longer on this node's disk".into()))
         } else {
             Ok(found)
         }

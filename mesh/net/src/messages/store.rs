@@ -1,6 +1,7 @@
 //! The traits through which the node gives the messenger its storage and its components.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -8,8 +9,10 @@ use tokio::sync::oneshot;
 use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Group, MessageId, MessageRequestError, RequestFailure};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_mesh_core::outbox::{
-    ClockNote, Origin, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage, StreamRow,
+    Arrival, ClockNote, LogName, Origin, OutboxTime, PublishedThrough, Remembered, Settled,
+    StoredGroup, StoredMessage, StreamRow,
 };
 
 use crate::StoreError;
@@ -45,6 +48,8 @@ pub struct StoredMessages {
     pub handled: BTreeMap<(Group, NodeId), (u64, BTreeSet<u64>)>,
     /// The floors of publishers that were restored from a backup, one per epoch.
     pub epoch_floors: Vec<(Group, NodeId, u64)>,
+    /// The runs of settled messages, by group and publisher.
+    pub handled_runs: Vec<(Group, NodeId, RangeInclusive<u64>)>,
     /// The values of the rows about streams that cross an air gap.
     pub streams: Vec<Vec<u8>>,
 }
@@ -61,6 +66,9 @@ pub trait MessageStore: Send + Sync + 'static {
 
     /// Saves the encoded directory of sites.
     fn save_sites(&self, sites: Vec<u8>) -> BoxFuture<'_, Result<(), StoreError>>;
+
+    /// Stores that all sequence numbers below this one may be in use.
+    fn reserve(&self, below: u64) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Stores a message under a new sequence number.
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>>;
@@ -107,14 +115,11 @@ pub trait MessageStore: Send + Sync + 'static {
         sequences: Vec<u64>,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 
-    /// Records that a local component has handled a message, and that all messages from its
-    /// publisher for this group below `floor`, within the epoch of `sequence`, are settled.
+    /// Records that a local component has handled a message for `group`.
     fn handled<'a>(
         &'a self,
         group: &'a Group,
-        publisher: NodeId,
-        sequence: u64,
-        floor: u64,
+        remembered: Remembered,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 }
 
@@ -129,8 +134,8 @@ pub struct DeliveredMessage {
     pub id: Option<MessageId>,
     /// The cell in which it was published, if that is known.
     pub site: Option<CellName>,
-    /// The group of a durable message, and the sequence below which its publisher's messages are settled.
-    pub queue: Option<(Group, u64)>,
+    /// The group and the identity of a durable message.
+    pub arrival: Option<Box<Arrival>>,
     /// The trace of the call that published it, or the default if none is recorded.
     pub trace: TraceContext,
 }
@@ -148,6 +153,16 @@ pub trait MessageHandler: Send + Sync + 'static {
         component: &'a ComponentId,
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>>;
+
+    /// Runs a query on the database of an open log. The default implementation has none.
+    fn read_log<'a>(
+        &'a self,
+        log: &'a LogName,
+        _query: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+        let why = format!("this node does not serve `{}`", log.store);
+        Box::pin(async { Err(SqlError::new(SqlErrorKind::Unavailable, why)) })
+    }
 
     /// Delivers a request to `component`, and returns when its handler has ended. The handler may send the `reply`
     /// before that. The request's sender waits for `timeout`. The default implementation refuses it.

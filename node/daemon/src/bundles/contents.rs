@@ -28,9 +28,9 @@ pub fn frame_as_json(kind: CargoKind, frame: &[u8]) -> Option<Value> {
 
 fn messages(frame: &[u8]) -> Option<Value> {
     let Batch { signer, stream, messages, .. } = Batch::read(frame).ok()?;
-    let one = |CarriedMessage { sequence, subject, through, body }| {
-        let (stamp, body) = Stamp::split(body.into());
-        let body = readable(body);
+    let one = |CarriedMessage { sequence, subject, through, body }: CarriedMessage| {
+        let (stamp, body) = Stamp::split(&body);
+        let body = readable(body.to_vec());
         let (row, provider) =
             (stamp.map(|one| one.id.to_string()), through.map(|one| one.provider));
         json!({ "sequence": sequence, "row": row, "provider": provider, "subject": subject, "body": body })

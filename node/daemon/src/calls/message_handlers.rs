@@ -10,10 +10,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::{MessageRequestError, Stamp};
-use wattle_mesh_core::outbox::inbox_entry;
+use wattle_contracts::message::MessageRequestError;
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_mesh_core::outbox::request::handler_failure;
+use wattle_mesh_core::outbox::{LogName, inbox_entry};
 use wattle_mesh_net::{DeliveredMessage, MessageHandler};
+use wattle_node_local::timestamp;
 use wattle_runtime::{CallContext, IncomingMessage, ReplySlot};
 
 use super::CallRouter;
@@ -40,6 +42,17 @@ impl MessageHandler for LocalHandlers {
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(self.deliver(component, message, None))
+    }
+
+    fn read_log<'a>(
+        &'a self,
+        log: &'a LogName,
+        query: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+        Box::pin(async move {
+            let stopping = || SqlError::new(SqlErrorKind::Unavailable, "this node is stopping");
+            self.router.upgrade().ok_or_else(stopping)?.providers.read_log(log, query).await
+        })
     }
 
     fn handle_request<'a>(
@@ -75,6 +88,9 @@ impl LocalHandlers {
             CallError::new(ErrorKind::Unreachable, message)
         };
         let router = self.router.upgrade().ok_or_else(not_here)?;
+        let entry =
+            |arrival| inbox_entry(&router.state.desired(), component, arrival, timestamp::now());
+        let inbox = message.arrival.as_deref().map(entry).transpose()?.flatten();
         let mut trace = message.trace;
         let start = || call_spans::handle_message(message.subject.as_str(), component);
         let span = router.tracer.begin(&mut trace, start);
@@ -89,10 +105,7 @@ impl LocalHandlers {
         };
         let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
         let context = CallContext { trace, ..context };
-        let DeliveredMessage { subject, body, id, site, queue, .. } = message;
-        let inbox = id.zip(queue).map_or(Ok(None), |(id, (group, floor))| {
-            inbox_entry(&router.state.desired(), component, &group, Stamp { id, floor })
-        })?;
+        let DeliveredMessage { subject, body, id, site, .. } = message;
         let site = site.map(|cell| cell.to_string());
         let message =
             IncomingMessage { subject: subject.to_string(), body, id, site, inbox, reply };

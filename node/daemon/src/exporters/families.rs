@@ -386,6 +386,8 @@ pub(super) mod tests {
                 node: None,
                 problem: None,
                 gap: None,
+                unclaimed: 0,
+                lost: Vec::new(),
             }],
             exported: vec![("traces", (5, 6))],
             components: vec![Component { id, since: SystemTime::now(), running: 1, measures }],

@@ -1,21 +1,22 @@
-//! Runs a [`Relay`] for each database that this node serves and that is the outbox of a messaging provider.
+//! Runs a *relay* for each SQL provider that this node serves and that is the outbox of a messaging provider. It drives
+//! the logs of its databases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use futures::future::join_all;
+use anyhow::bail;
+use futures::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
-use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::outbox::{RELAY_INTERVAL, Relay, RelayedMessage};
-use wattle_mesh_net::{Mesh, MeshPublishError, Messenger};
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::outbox::{LogName, Statements, log_stores};
+use wattle_mesh_core::stores::EpochDirectory;
+use wattle_mesh_net::{LogError, LogHost, LogStep, Mesh, Messenger, OpenLog};
 use wattle_node_base::pace::Pace;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, open_databases};
@@ -26,11 +27,17 @@ use super::{ProviderHost, StoreEntry};
 /// Interval at which a node checks whether it has begun or ceased to serve an outbox, and the delay after a failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after the last commit, which may have outlasted its caller, at which the rows are read once more, also the skipped ones.
+/// Time after the last commit, which may have outlasted its caller, at which the rows are read once more.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Minimum interval between two steps of a relay. Under load, the commits of that time share one read and one sync.
-const MIN_STEP_INTERVAL: Duration = Duration::from_millis(10);
+/// Minimum interval between two reads of new rows. Under load, the commits of that time share one.
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The least pause after a failure.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The longest pause of an idle relay. A deadline follows the wall clock, which can be set.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// The running relays, by their SQL provider.
 #[derive(Default)]
@@ -75,21 +82,16 @@ impl ProviderHost {
     }
 
     /// A store that this node serves, and whose outbox has rows or can't be read.
-    pub(crate) async fn outbox_with_rows(
-        self: &Arc<Self>,
-        messenger: &Messenger,
-    ) -> Option<ComponentId> {
+    pub(crate) async fn outbox_with_rows(&self) -> Option<ComponentId> {
         let desired = self.state.published();
-        let stores: BTreeSet<ComponentId> = Relay::stores(&desired).collect();
+        let stores: BTreeSet<ComponentId> = log_stores(&desired).collect();
         for store in stores {
             if !matches!(desired.target(&store), Ok(Target::Provider(spec)) if self.serves_store(&store, spec))
             {
                 continue;
             }
-            let relay =
-                StoreRelay { providers: Arc::clone(self), messenger: messenger.clone(), store };
-            if relay.has_rows().await.unwrap_or(true) {
-                return Some(relay.store);
+            if self.has_rows(&store).await.unwrap_or(true) {
+                return Some(store);
             }
         }
         None
@@ -98,7 +100,7 @@ impl ProviderHost {
     /// Starts and stops relays. Returns whether any app has an outbox.
     fn check_relays(self: &Arc<Self>, mesh: &Mesh, messenger: &Messenger) -> bool {
         let desired = self.refresher.fresh_desired_state();
-        let mut stores: BTreeSet<ComponentId> = Relay::stores(&desired).collect();
+        let mut stores: BTreeSet<ComponentId> = log_stores(&desired).collect();
         let has_any = !stores.is_empty();
         // Rows may be waiting, so a dead leader needs a successor even if nobody uses the database.
         let view = mesh.view();
@@ -114,8 +116,8 @@ impl ProviderHost {
             relays.entry(store.clone()).or_insert_with(|| {
                 let (providers, messenger) = (Arc::clone(self), messenger.clone());
                 let committed = Arc::new(Notify::new());
-                let relay = StoreRelay { providers, messenger, store };
-                RelayTask { task: tokio::spawn(relay.run(Arc::clone(&committed))), committed }
+                let task = tokio::spawn(relay(providers, messenger, store, Arc::clone(&committed)));
+                RelayTask { task, committed }
             });
         }
         has_any
@@ -137,130 +139,160 @@ pub(crate) async fn follow_outboxes(
         tokio::select! {
             () = stop.cancelled() => break,
             changed = records.changed() => if changed.is_err() { break },
-            // Another node may have led in between, and added rows.
-            Ok(()) = leads.changed(), if has_any => {
-                providers.relays.lock().values().for_each(|relay| relay.committed.notify_one());
-            }
+            Ok(()) = leads.changed(), if has_any => {}
             () = sleep(CHECK_INTERVAL), if has_any => {}
         }
     }
     providers.relays.lock().clear();
 }
 
-/// The driver for the databases of one provider.
-struct StoreRelay {
+/// Drives the logs of the databases of `store`.
+async fn relay(
     providers: Arc<ProviderHost>,
     messenger: Messenger,
     store: ComponentId,
-}
-
-/// The relay of one database.
-struct DatabaseRelay {
-    relay: Relay,
-    /// The position of the first row that was skipped since the last poll.
-    skipped: Option<i64>,
-}
-
-impl StoreRelay {
-    async fn run(self, committed: Arc<Notify>) {
-        let mut relays = BTreeMap::<String, DatabaseRelay>::new();
-        let (mut delete_at, mut poll_at) = (Instant::now(), None::<Instant>);
-        let (mut has_news, mut problem) = (true, None);
-        loop {
-            let now = Instant::now();
-            if poll_at.take_if(|at| *at <= now).is_some() {
-                has_news = true;
-                for one in relays.values_mut() {
-                    one.skipped.take().into_iter().for_each(|row| one.relay.retry_from(row));
+    committed: Arc<Notify>,
+) {
+    let mut logs = BTreeMap::<String, (OpenLog, LogDatabase)>::new();
+    let (mut changes, mut leads) = (messenger.watch_logs(), providers.replicas.watch_leads());
+    let mut problem = None;
+    let mut has_news = true;
+    let mut read_at = Instant::now();
+    let mut poll_at = None;
+    loop {
+        let mut failure = None;
+        if std::mem::take(&mut has_news) {
+            read_at = Instant::now() + MIN_READ_INTERVAL;
+            match providers.log_names(&store).await {
+                Ok(names) => names.into_iter().for_each(|name| {
+                    let open = || {
+                        (
+                            messenger.open_log(name.clone()),
+                            LogDatabase { providers: Arc::clone(&providers), name: name.clone() },
+                        )
+                    };
+                    logs.entry(name.database.clone()).or_insert_with(open).0.committed();
+                }),
+                Err(error) => {
+                    failure = Some(LogError::Database(error));
+                    poll_at = Some(Instant::now() + CHECK_INTERVAL);
                 }
             }
-            let may_delete = now >= delete_at;
-            if may_delete {
-                delete_at = now + RELAY_INTERVAL;
-            }
-            if let Err(error) = self.step(&mut relays, has_news, may_delete).await {
-                let why = format!("{error:#}");
-                if problem.replace(why.clone()).is_none_or(|before| before != why) {
-                    tracing::warn!(store = %self.store, why, "messages wait in the database's outbox; retrying");
+        }
+
+        changes.mark_unchanged();
+        let mut pause = MAX_PAUSE;
+        for (log, database) in logs.values() {
+            pause = pause.min(match log.step(database).await {
+                Ok(LogStep::Worked) => {
+                    problem = None;
+                    Duration::ZERO
                 }
+                Ok(LogStep::Idle(pause)) => pause,
+                Err(error) => {
+                    failure = Some(error);
+                    FAILURE_PAUSE
+                }
+            });
+        }
+        if let Some(why) = failure.map(|error| error.to_string()) {
+            if problem.replace(why.clone()).is_none_or(|before| before != why) {
+                tracing::warn!(%store, why, "messages wait in the database's outbox; retrying");
+            }
+            sleep(FAILURE_PAUSE).await;
+        }
+
+        let may_read = Instant::now() >= read_at;
+        tokio::select! {
+            biased;
+            // Another node may have led in between, and changed the log.
+            Ok(()) = leads.changed() => {
+                logs.values().for_each(|(log, _)| log.reload());
                 has_news = true;
-                sleep(CHECK_INTERVAL).await;
-                continue;
             }
-            problem = None;
-            sleep_until(now + MIN_STEP_INTERVAL).await;
-            let has_skipped = relays.values().any(|one| one.skipped.is_some());
-            if has_skipped {
-                poll_at.get_or_insert(now + POLL_INTERVAL);
-            }
-            let is_idle = relays.values().all(|one| one.relay.is_idle());
-            let due = if is_idle { poll_at } else { Some(delete_at) };
-            has_news = tokio::select! {
-                () = committed.notified() => true,
-                () = sleep_until(due.unwrap_or(now)), if due.is_some() => false,
-            };
-            if has_news && !has_skipped {
+            () = committed.notified(), if may_read => {
+                has_news = true;
                 poll_at = Some(Instant::now() + POLL_INTERVAL);
             }
-        }
-    }
-
-    /// Runs the statements that are due in each database.
-    async fn step(
-        &self,
-        relays: &mut BTreeMap<String, DatabaseRelay>,
-        has_news: bool,
-        may_delete: bool,
-    ) -> Result<()> {
-        if has_news {
-            let names = self.open().await?.0.names();
-            for name in names.unwrap_or_else(|| vec![SqlRequest::DEFAULT.into()]) {
-                let new = || DatabaseRelay { relay: Relay::new(self.store.clone()), skipped: None };
-                relays.entry(name).or_insert_with(new).relay.notify();
+            () = tokio::task::yield_now(), if pause.is_zero() => {}
+            () = sleep_until(poll_at.unwrap_or(read_at)), if poll_at.is_some() => {
+                has_news = true;
+                poll_at = None;
             }
+            () = sleep_until(read_at), if !may_read => {}
+            _ = changes.changed() => {}
+            () = sleep(pause) => {}
         }
-        let mut result = Ok(());
-        for (name, one) in relays {
-            result = result.and(self.step_database(name, one, may_delete).await);
-        }
-        result
+    }
+}
+
+/// The database of one log.
+struct LogDatabase {
+    providers: Arc<ProviderHost>,
+    name: LogName,
+}
+
+impl LogHost for LogDatabase {
+    fn run(&self, statements: Statements) -> BoxFuture<'_, Result<Vec<SqlReply>, SqlError>> {
+        Box::pin(self.providers.run_in_log(&self.name, statements))
     }
 
-    async fn step_database(
+    fn state(&self) -> (Arc<DesiredState>, Arc<EpochDirectory>) {
+        (self.providers.state.desired(), self.providers.replicas.epochs())
+    }
+}
+
+impl ProviderHost {
+    /// Runs a query on a database that this node serves.
+    pub(crate) async fn read_log(
         &self,
-        name: &str,
-        one: &mut DatabaseRelay,
-        may_delete: bool,
-    ) -> Result<()> {
-        while let Some(statement) =
-            self.messenger.with_copies(|copies| one.relay.next(copies, may_delete))
-        {
-            let ran = self.run_statement(name, statement).await;
-            let desired = self.providers.state.desired();
-            let rows = ran.and_then(|ran| {
-                Ok(self.messenger.with_copies(|copies| one.relay.handle(ran, &desired, copies))?)
-            });
-            // The database may come back with other rows, as after a restore.
-            let rows = rows.inspect_err(|_| one.relay.retry_from(1))?;
-            let mut messages = Vec::new();
-            for row in rows {
-                match row {
-                    Ok(message) => messages.push(message),
-                    Err(skipped) => self.skip(one, skipped.0, &skipped),
+        log: &LogName,
+        query: SqlStatement,
+    ) -> Result<SqlReply, SqlError> {
+        let statements = Statements { all: vec![query], is_transaction: false };
+        Ok(self.run_in_log(log, statements).await?.pop().unwrap_or(SqlReply::Done))
+    }
+
+    /// Runs statements on a database that this node serves, and returns the result of each.
+    pub(super) async fn run_in_log(
+        &self,
+        log: &LogName,
+        statements: Statements,
+    ) -> Result<Vec<SqlReply>, SqlError> {
+        let (databases, _pass) = self.open_served(&log.store).await?;
+        let run = async {
+            let mut replies = Vec::new();
+            if !statements.is_transaction {
+                for statement in statements.all {
+                    replies.push(databases.run(&log.database, statement).await?);
                 }
+                return Ok(replies);
             }
-            self.keep(one, messages).await?;
-        }
-        Ok(())
+
+            let mut transaction = databases.begin(&log.database).await?;
+            for statement in statements.all {
+                replies.push(transaction.run(statement).await?);
+            }
+            transaction.end(true).await.map(|()| replies)
+        };
+        let late =
+            |_| SqlError::new(SqlErrorKind::Unavailable, "the database has not responded in time");
+        timeout(MAX_TRANSACTION_TIME, run).await.map_err(late)?
     }
 
-    /// Whether the outbox of any database has a row.
-    async fn has_rows(&self) -> Result<bool> {
-        let names = self.open().await?.0.names();
-        for name in names.unwrap_or_else(|| vec![SqlRequest::DEFAULT.into()]) {
+    /// The databases of `store`.
+    pub(super) async fn log_names(&self, store: &ComponentId) -> Result<Vec<LogName>, SqlError> {
+        let names = self.open_served(store).await?.0.names();
+        let names = names.unwrap_or_else(|| vec![SqlRequest::DEFAULT.into()]).into_iter();
+        Ok(names.map(|database| LogName { store: store.clone(), database }).collect())
+    }
+
+    /// Whether the outbox of any database of `store` has a row.
+    async fn has_rows(&self, store: &ComponentId) -> Result<bool, SqlError> {
+        for log in self.log_names(store).await? {
             let text = "SELECT 1 FROM wattle_outbox LIMIT 1".into();
             let any_row = SqlStatement { text, parameters: Vec::new(), returns_rows: true };
-            match self.run_statement(&name, any_row).await? {
+            match self.read_log(&log, any_row).await {
                 Ok(SqlReply::Rows(found)) if found.rows.is_empty() => {}
                 Err(error) if error.kind == SqlErrorKind::NoSuchTable => {}
                 _ => return Ok(true),
@@ -269,51 +301,23 @@ impl StoreRelay {
         Ok(false)
     }
 
-    /// Puts messages into the node's outbox, up to the first for which that has no room.
-    async fn keep(&self, one: &mut DatabaseRelay, messages: Vec<RelayedMessage>) -> Result<()> {
-        let (mut writes, mut failures) = (Vec::new(), Vec::new());
-        for RelayedMessage { position, from, subject, body } in messages {
-            match self.messenger.keep(&from, &subject, body, TraceContext::default()) {
-                Ok(write) => writes.push(async move { write.await.err().map(|e| (position, e)) }),
-                Err(MeshPublishError::Site(why)) => self.skip(one, position, &why),
-                Err(error) => {
-                    failures.push((position, error));
-                    break;
-                }
-            }
-        }
-        let mut failures = join_all(writes).await.into_iter().flatten().chain(failures);
-        let Some((position, error)) = failures.next() else { return Ok(()) };
-        one.relay.retry_from(position);
-        Err(error.into())
-    }
-
-    fn skip(&self, one: &mut DatabaseRelay, position: i64, why: &dyn std::fmt::Display) {
-        if one.skipped.is_none() {
-            tracing::warn!(store = %self.store, position, %why, "a message stays in the database's outbox");
-        }
-        one.skipped = Some(one.skipped.map_or(position, |first| first.min(position)));
-    }
-
-    async fn run_statement(
-        &self,
-        name: &str,
-        statement: SqlStatement,
-    ) -> Result<Result<SqlReply, SqlError>> {
-        let (databases, _pass) = self.open().await?;
-        Ok(timeout(MAX_TRANSACTION_TIME, databases.run(name, statement)).await?)
-    }
-
     /// Opens the databases as a request does. A move of the store waits for the pass.
-    async fn open(&self) -> Result<(Arc<dyn Databases>, Option<GatePass>)> {
-        let (providers, store) = (&*self.providers, &self.store);
-        let desired = providers.state.desired();
-        let Target::Provider(spec) = desired.target(store)? else { bail!("it is not a provider") };
-        let backend = providers.served_backend(store, spec)?;
-        let server = LocalProvider::Backend(backend);
-        let StoreEntry::Served(pass) = providers.enter_store(store, &server).await? else {
-            bail!("it has moved")
+    async fn open_served(
+        &self,
+        store: &ComponentId,
+    ) -> Result<(Arc<dyn Databases>, Option<GatePass>), SqlError> {
+        let open = async {
+            let desired = self.state.desired();
+            let Target::Provider(spec) = desired.target(store)? else {
+                bail!("it is not a provider")
+            };
+            let backend = self.served_backend(store, spec)?;
+            let server = LocalProvider::Backend(backend);
+            let StoreEntry::Served(pass) = self.enter_store(store, &server).await? else {
+                bail!("it has moved")
+            };
+            Ok((open_databases(self, store, backend).await?, pass))
         };
-        Ok((open_databases(providers, store, backend).await?, pass))
+        open.await.map_err(|error| SqlError::new(SqlErrorKind::Unavailable, format!("{error:#}")))
     }
 }

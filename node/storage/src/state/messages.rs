@@ -19,7 +19,8 @@ use wattle_contracts::message::Group;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    ClockNote, Epoch, Origin, OutboxTime, Settled, StoredGroup, StoredMessage, StreamRow,
+    ClockNote, Epoch, Origin, OutboxTime, Remembered, Settled, StoredGroup, StoredMessage,
+    StreamRow,
 };
 use wattle_mesh_net::{KeptMessage, MessageStore, StoreError, StoredMessages, WallClock};
 
@@ -280,6 +281,11 @@ impl MessageStore for MessageTables {
         }))
     }
 
+    fn reserve(&self, below: u64) -> BoxFuture<'_, Result<(), StoreError>> {
+        let set_aside = Arc::clone(&self.set_aside);
+        Box::pin(self.write(move |transaction| keeping::reserve(transaction, &set_aside, below)))
+    }
+
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let (set_aside, room) = (Arc::clone(&self.set_aside), keeping::room(&message));
@@ -432,17 +438,10 @@ impl MessageStore for MessageTables {
     fn handled<'a>(
         &'a self,
         group: &'a Group,
-        publisher: NodeId,
-        sequence: u64,
-        floor: u64,
+        remembered: Remembered,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
-        Box::pin(async move {
-            let group = group.to_string();
-            self.write(move |transaction| {
-                handled::write(transaction, &group, publisher, sequence, floor)
-            })
-            .await
-        })
+        let group = group.to_string();
+        Box::pin(self.write(move |transaction| handled::write(transaction, &group, remembered)))
     }
 }
 

@@ -12,8 +12,8 @@ use wattle_contracts::record::OfflineSite;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::{
     Action, Batch, Conditions, Config, Epoch, Gap, Handling, Inbox, MessageRouter, Next, Origin,
-    Outbox, OutboxTime, PackRequest, Reach, SendOutcome, Settled, SiteDirectory, StoredGroup,
-    StoredMessage, Subscriptions,
+    Outbox, OutboxTime, PackRequest, Reach, Remembered, SendOutcome, Settled, SiteDirectory,
+    StoredGroup, StoredMessage, Subscriptions,
 };
 use wattle_mesh_core::time::Time;
 
@@ -232,7 +232,7 @@ impl Run {
         loop {
             match handling.next(Time::ZERO, &node.inbox, conditions) {
                 Next::Handle(_, body) => {
-                    let ((id, floor), queues) =
+                    let (Remembered { id, floor, .. }, queues) =
                         (handling.handled(&mut node.inbox).unwrap(), &mut node.disk.queues);
                     queues.handled.push(usize::from_le_bytes(body.try_into().unwrap()));
                     queues.inbox.push((group_at(end), id.publisher, floor, id.sequence));

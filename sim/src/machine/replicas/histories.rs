@@ -13,6 +13,11 @@ use crate::machine::{Cx, Machine, Wake};
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Machine {
+    /// The histories of all stores, by this node's records.
+    pub(in crate::machine) fn epochs(&self) -> &EpochDirectory {
+        &self.replicas.epochs
+    }
+
     /// Rebuilds the directory of histories from the records.
     pub(in crate::machine) fn read_histories(&mut self) {
         let records = self.records().into_iter().flat_map(Records::iter);

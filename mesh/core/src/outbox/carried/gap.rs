@@ -8,6 +8,7 @@ use wattle_contracts::message::Group;
 use wattle_contracts::record::OfflineSite;
 
 use crate::outbox::MessageRouter;
+use crate::outbox::log::lacks_subscription;
 
 /// The air gap that a queue's messages must cross next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +42,7 @@ impl MessageRouter<'_> {
     fn gap_among(&self, offline: &BTreeMap<CellName, OfflineSite>, group: &Group) -> Option<Gap> {
         // A per-site subscriber gets the messages of its former shared queue at this node's site.
         let is_local = || group.site.is_none() && self.subscriptions.site_rule(group).is_some();
-        if offline.is_empty() || is_local() {
+        if offline.is_empty() || is_local() || lacks_subscription(group) {
             return None;
         }
         let side = |cell: Option<&str>| Some(offline.get_key_value(&cell?.parse().ok()?)?.0);

@@ -114,12 +114,21 @@ impl Outbox {
         for sequence in queue.sequences().take_while(is_old).collect::<Vec<_>>() {
             queue.settle(&key.group, sequence, Settled::Handled, &mut settled);
         }
+        for action in &settled {
+            if let Action::Settle { group, sequence, .. } = action {
+                self.log_dropped(*sequence, group);
+            }
+        }
         self.carried.drop_unconfirmed(key, settled, actions);
     }
 
     fn rest_of(&self, key: QueueKey, request: PackRequest<'_>) -> Option<Rest> {
         let (queue, carried) = (self.queues.get(&key)?, &self.carried);
         let stream = key.stream(request.me);
+        // Its log is about to replace it by a copy, with a later sequence.
+        if queue.waiting_from(0).any(|(sequence, ..)| self.is_uncopied(sequence)) {
+            return None;
+        }
         // If one node lacks a message that is not settled, it may be the only one left that can take the stream.
         let positions = Position::all_of(&stream, request.theirs);
         let is_taken = |own: &u64| {
@@ -187,6 +196,7 @@ impl Outbox {
             if let Some(own) = draft.sequences.last() {
                 *from = own.saturating_add(1);
                 packing.previous = Some((key.clone(), *own));
+                draft.sequences.iter().for_each(|sequence| self.log_packed(*sequence));
                 return Some(draft);
             }
             packing.rests.pop_front();

@@ -13,6 +13,9 @@ use crate::outbox::{Action, Epoch, Outbox, Reach, Settled};
 /// Maximum number of parked messages in a position. Its floor stays below the others.
 const MAX_PARKED: usize = 1024;
 
+/// The beginning of the reason of [`parked_on`], which is stored.
+const PARKED_ON: &str = "it is parked on node ";
+
 /// One node's progress in a stream.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Position {
@@ -51,7 +54,12 @@ impl Position {
 
 /// The stored reason of a message that `node` has parked. Only that node's position releases it.
 fn parked_on(node: NodeId) -> String {
-    format!("it is parked on node {}, across the air gap: retry or drop it there", node.short())
+    format!("{PARKED_ON}{}, across the air gap: retry or drop it there", node.short())
+}
+
+/// Whether `why` is the reason of a message that is parked across an air gap.
+pub(in crate::outbox) fn is_parked_across_gap(why: &str) -> bool {
+    why.starts_with(PARKED_ON)
 }
 
 impl Outbox {

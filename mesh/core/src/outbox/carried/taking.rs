@@ -120,10 +120,8 @@ impl Outbox {
                 if custody.has(message.sequence) {
                     continue;
                 }
-                if holds_dropped
-                    && let (Some(stamp), body) = Stamp::split(message.body.clone().into())
-                {
-                    message.body = Stamp { floor: 0, ..stamp }.wrap(&body).into();
+                if holds_dropped && let (Some(stamp), body) = Stamp::split(&message.body) {
+                    message.body = Stamp { floor: 0, ..stamp }.wrap(body).into();
                 }
                 let Some(queued) = self.queue_carried(time, &stream, message, router) else {
                     problems.push(IntakeProblem::Full(group));

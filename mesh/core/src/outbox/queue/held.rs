@@ -63,11 +63,31 @@ impl Queue {
             None => self.parked.contains_key(sequence),
         };
         for sequence in old.filter(is_idle).take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
-            if self.parked.remove(&sequence).is_some() || self.begin_settling(sequence) {
-                let (group, how) = (group.clone(), Settled::Expired);
-                actions.push(Action::Settle { group, sequence, how });
-            }
+            self.settle_any(group, sequence, Settled::Expired, actions);
         }
+    }
+
+    /// Settles a message, whether it waits or is parked.
+    pub(in crate::outbox) fn settle_any(
+        &mut self,
+        group: &Group,
+        sequence: u64,
+        how: Settled,
+        actions: &mut Vec<Action>,
+    ) {
+        if self.parked.remove(&sequence).is_some() || self.begin_settling(sequence) {
+            actions.push(Action::Settle { group: group.clone(), sequence, how });
+        }
+    }
+
+    /// Whether it holds space for the message.
+    pub(in crate::outbox) fn holds(&self, sequence: u64) -> bool {
+        self.held.iter().any(|(_, held)| held.get(sequence).is_some())
+    }
+
+    /// The last failure of a parked message.
+    pub(in crate::outbox) fn why_parked(&self, sequence: u64) -> Option<String> {
+        self.parked.get(&sequence).map(|parked| parked.why.clone())
     }
 
     pub(in crate::outbox) fn park(&mut self, sequence: u64, subject: Subject, why: String) {

@@ -1,7 +1,7 @@
 //! Chooses a group's next messages and their destination.
 
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::Group;
+use wattle_contracts::message::{Envelope, Group};
 
 use super::{LaneState, Queue, State};
 use crate::outbox::{Action, Config, Reach, Sending};
@@ -29,13 +29,29 @@ impl Queue {
         if before != Some(node) {
             actions.push(Action::Assign { group: group.clone(), node });
         }
+        self.retries = reach.retries(group);
         let floor = self.floor(next);
+        let has_envelopes = reach.reads_envelopes(node);
         let mut start = |queue: &mut Self, subject: &Subject| {
-            let sequences = queue.start(subject, floor, config);
+            // An envelope spares the receiver from remembering each message that overtakes a failing one.
+            let remembered = if has_envelopes { 0 } else { queue.ahead.len() };
+            let room = config.window.saturating_sub(remembered + queue.doubt.len());
+            let sequences = queue.start(subject, (floor, room), config);
             let is_started = !sequences.is_empty();
             if is_started {
                 let (group, subject) = (group.clone(), subject.clone());
-                let sending = Sending { group, node, subject, sequences, floor, on_behalf: None };
+                let wrapped = sequences.iter().filter(|_| has_envelopes);
+                let envelopes = wrapped.map(|sequence| queue.envelope(*sequence, config)).collect();
+                let sending = Sending {
+                    group,
+                    node,
+                    subject,
+                    sequences,
+                    floor,
+                    on_behalf: None,
+                    envelopes,
+                    asks: None,
+                };
                 actions.push(Action::Deliver(sending));
             }
             is_started
@@ -58,9 +74,16 @@ impl Queue {
         }
     }
 
+    /// The envelope of a message. Once the window is used up, it names the settled messages just before it.
+    fn envelope(&self, sequence: u64, config: &Config) -> Envelope {
+        let unsettled =
+            self.entries.key_before(sequence).filter(|_| self.ahead.len() >= config.window);
+        Envelope { settled_from: unsettled.map(|before| before + 1), log: None }
+    }
+
     /// Marks the next batch of a lane as in flight, if the lane may send, and returns it.
-    fn start(&mut self, subject: &Subject, floor: u64, config: &Config) -> Vec<u64> {
-        let sequences = self.batch(subject, floor, config);
+    fn start(&mut self, subject: &Subject, window: (u64, usize), config: &Config) -> Vec<u64> {
+        let sequences = self.batch(subject, window, config);
         let Some(lane) = self.lanes.get_mut(subject) else { return Vec::new() };
         let LaneState::Ready(first) = lane.state else { return Vec::new() };
         if sequences.is_empty() || self.busy >= config.lanes {
@@ -78,11 +101,15 @@ impl Queue {
         sequences
     }
 
-    /// The next batch of a lane, as far as the window allows. The oldest message is always allowed,
+    /// The next batch of a lane, as far as the window has `room`. The oldest message, at the `floor`, is always allowed,
     /// as are those that may have been sent already.
-    fn batch(&self, subject: &Subject, floor: u64, config: &Config) -> Vec<u64> {
+    fn batch(
+        &self,
+        subject: &Subject,
+        (floor, mut room): (u64, usize),
+        config: &Config,
+    ) -> Vec<u64> {
         let mut sequences = Vec::new();
-        let mut room = config.window.saturating_sub(self.ahead.len() + self.doubt.len());
         let mut bytes = 0usize;
         let order = self.lanes.get(subject).into_iter().flat_map(|lane| &lane.order);
         let most = if self.stalled.contains(subject) { 1 } else { config.batch };

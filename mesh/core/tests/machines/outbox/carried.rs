@@ -413,9 +413,10 @@ fn a_row_that_its_publisher_has_given_up_is_not_overtaken_by_a_later_floor() {
         publisher.now += DAY;
         let mut batch = publisher.pack(&[], Some(Duration::ZERO)).remove(0);
         let id = MessageId { publisher: PUBLISHER, sequence: number.into() };
-        batch.messages[0].body = Stamp { id, floor: id.sequence }.wrap(b"row").into();
+        batch.messages[0].body =
+            Stamp { id, floor: id.sequence, deadline: None }.wrap(b"row").into();
         site.take(&[batch]);
-        Stamp::split(site.last_body.clone()).0.unwrap().floor
+        Stamp::split(&site.last_body).0.unwrap().floor
     };
     assert_eq!([1, 2].map(|number| floor_on_arrival(&mut site, number)), [1, 0]);
     site.deliver(&mut subscriber, 1);

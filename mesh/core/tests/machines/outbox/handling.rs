@@ -59,7 +59,7 @@ proptest! {
                     handling.not_handled(&CallError::new(ErrorKind::Trapped, "no"));
                 }
                 5..=6 => {
-                    let handled = handling.handled(&mut inbox).map(|(id, _)| id.sequence);
+                    let handled = handling.handled(&mut inbox).map(|it| it.id.sequence);
                     prop_assert_eq!(handled, current.take());
                     writing.extend(handled);
                 }

@@ -13,7 +13,8 @@ use wattle_contracts::message::{Delivery, DeliveryReply, Group, Receipt};
 use wattle_contracts::record::{App, RecordBody, RecordKey, SubscriptionSpec};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    ClockNote, Config, Origin, OutboxTime, Settled, StoredGroup, StoredMessage, StreamRow,
+    ClockNote, Config, Origin, OutboxTime, Remembered, Settled, StoredGroup, StoredMessage,
+    StreamRow,
 };
 use wattle_mesh_net::{
     ArtifactSource, BodyStream, DeliveredMessage, KeptMessage, Mesh, MessageHandler, MessageStore,
@@ -79,6 +80,10 @@ impl MessageStore for Shelf {
         _: Vec<(u64, Origin, KeptMessage)>,
         _: StreamRow,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move { Err(StoreError("not in these tests".into())) })
+    }
+
+    fn reserve(&self, _: u64) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { Err(StoreError("not in these tests".into())) })
     }
 
@@ -156,15 +161,13 @@ impl MessageStore for Shelf {
     fn handled<'a>(
         &'a self,
         group: &'a Group,
-        publisher: NodeId,
-        sequence: u64,
-        floor: u64,
+        Remembered { id, floor, .. }: Remembered,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let mut kept = self.kept.lock().unwrap();
-            let (before, handled) = kept.handled.entry((group.clone(), publisher)).or_default();
+            let (before, handled) = kept.handled.entry((group.clone(), id.publisher)).or_default();
             *before = floor.max(*before);
-            handled.insert(sequence);
+            handled.insert(id.sequence);
             Ok(())
         })
     }

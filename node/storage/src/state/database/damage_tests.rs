@@ -7,8 +7,10 @@ use std::os::unix::fs::FileExt as _;
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_mesh_core::outbox::OutboxTime;
+use wattle_mesh_core::outbox::Remembered;
 use wattle_mesh_net::{KeptMessage, MessageStore as _};
 
 use super::check::Inspection;
@@ -61,7 +63,8 @@ async fn fill(path: &Path) -> Database {
     });
     futures::future::try_join_all(keep).await.unwrap();
     let publisher = wattle_contracts::id::NodeId::from_bytes([1; 32]);
-    messages.handled(&"shop".parse().unwrap(), publisher, 7, 3).await.unwrap();
+    let handled = Remembered::single(MessageId { publisher, sequence: 7 }, 3);
+    messages.handled(&"shop".parse().unwrap(), handled).await.unwrap();
     database
 }
 

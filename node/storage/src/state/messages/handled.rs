@@ -3,12 +3,16 @@
 //! The floor of a later epoch has the key `GROUP@FIRST-SEQUENCE`. That is not a valid group, so earlier versions skip it.
 
 use anyhow::Result;
-use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::outbox::Epoch;
+use wattle_contracts::message::MessageId;
+use wattle_mesh_core::outbox::{Epoch, Remembered};
 use wattle_mesh_net::StoredMessages;
 
 use super::{FLOORS, HANDLED, table};
+
+/// `GROUP PUBLISHER FIRST` to the last sequence of a run. Earlier versions copy and repair a table of this type without knowing it.
+const RUNS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("handled_runs");
 
 pub(super) fn read(read: &ReadTransaction, all: &mut StoredMessages) -> Result<()> {
     if let Some(table) = table(read.open_table(FLOORS))? {
@@ -35,6 +39,20 @@ pub(super) fn read(read: &ReadTransaction, all: &mut StoredMessages) -> Result<(
             }
         }
     }
+    if let Some(table) = table(read.open_table(RUNS))? {
+        for entry in table.iter()? {
+            let (key, last) = entry?;
+            let mut parts = key.value().split(' ');
+            let stream = parts
+                .next()
+                .and_then(|it| it.parse().ok())
+                .zip(parts.next().and_then(|it| it.parse().ok()));
+            let run = stream.zip(read_run(key.value(), last.value()));
+            all.handled_runs.extend(
+                run.map(|((group, publisher), (first, last))| (group, publisher, first..=last)),
+            );
+        }
+    }
     Ok(())
 }
 
@@ -42,10 +60,11 @@ pub(super) fn read(read: &ReadTransaction, all: &mut StoredMessages) -> Result<(
 pub(super) fn write(
     transaction: &WriteTransaction,
     group: &str,
-    publisher: NodeId,
-    sequence: u64,
-    floor: u64,
+    remembered: Remembered,
 ) -> Result<()> {
+    let Remembered { id: MessageId { publisher, sequence }, floor, run_from, .. } = remembered;
+    write_runs(transaction, group, remembered)?;
+
     let (epoch, publisher) = (Epoch::of(sequence), publisher.as_bytes());
     let (name, first) = (floor_name(group, epoch), *epoch.sequences().start());
     let before = transaction.open_table(FLOORS)?.get((&*name, publisher))?.map(|row| row.value());
@@ -55,13 +74,51 @@ pub(super) fn write(
         make_room(transaction, group, publisher)?;
     }
     let mut handled = transaction.open_table(HANDLED)?;
-    handled.insert((group, publisher, sequence), ())?;
+    if run_from.is_none() {
+        handled.insert((group, publisher, sequence), ())?;
+    }
     let floor = floor.max(first);
     if before.is_none_or(|before| floor > before) {
         transaction.open_table(FLOORS)?.insert((&*name, publisher), floor)?;
         handled.retain_in((group, publisher, first)..(group, publisher, floor), |_, ()| false)?;
     }
     Ok(())
+}
+
+/// Adds the run, if there is one, and deletes those below the floor. Writes may come in any order.
+fn write_runs(transaction: &WriteTransaction, group: &str, remembered: Remembered) -> Result<()> {
+    let Remembered { id, floor, run_from, forgotten } = remembered;
+    let Some(mut first) = run_from else { return Ok(()) };
+    let mut runs = transaction.open_table(RUNS)?;
+    let key = |first: u64| format!("{group} {} {first:016x}", id.publisher);
+    let start = key(*Epoch::of(id.sequence).sequences().start());
+
+    let mut last = id.sequence;
+    loop {
+        let before =
+            runs.range(&*start..=&*key(last.saturating_add(1)))?.next_back().transpose()?;
+        let before = before.and_then(|(key, last)| read_run(key.value(), last.value()));
+        let Some((from, to)) = before.filter(|(_, to)| to.saturating_add(1) >= first) else {
+            break;
+        };
+        runs.remove(&*key(from))?;
+        first = first.min(from);
+        last = last.max(to);
+    }
+    runs.insert(&*key(first), &last.to_be_bytes()[..])?;
+
+    if let Some(forgotten) = forgotten {
+        runs.remove(&*key(forgotten))?;
+    }
+    let is_needed =
+        |key: &str, last: &[u8]| read_run(key, last).is_some_and(|(_, last)| last >= floor);
+    runs.retain_in(&*start..&*key(floor).max(start.clone()), is_needed)?;
+    Ok(())
+}
+
+fn read_run(key: &str, last: &[u8]) -> Option<(u64, u64)> {
+    let first = u64::from_str_radix(key.rsplit(' ').next()?, 16).ok()?;
+    Some((first, u64::from_be_bytes(last.try_into().ok()?)))
 }
 
 fn floor_name(group: &str, epoch: Epoch) -> String {

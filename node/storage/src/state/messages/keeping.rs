@@ -35,9 +35,7 @@ pub(super) fn insert(
     let extras = &mut transaction.open_table(EXTRAS)?;
     for (sequence, origin, KeptMessage { subject, body, taken, through, groups }) in messages {
         if sequence >= set_aside.load(Ordering::Relaxed) {
-            let next = sequence.saturating_add(SEQUENCES_PER_RESERVATION);
-            transaction.open_table(NEXT)?.insert((), next)?;
-            set_aside.store(next, Ordering::Relaxed);
+            reserve(transaction, set_aside, sequence.saturating_add(SEQUENCES_PER_RESERVATION))?;
         }
         let (sites, groups): (Vec<_>, Vec<_>) =
             groups.into_iter().partition(|group| group.site.is_some());
@@ -49,6 +47,19 @@ pub(super) fn insert(
         origin.iter().try_for_each(|origin| extras::set_origin(extras, sequence, *origin))?;
         sites.iter().try_for_each(|group| extras::set_queue(extras, sequence, group, None))?;
     }
+    Ok(())
+}
+
+/// Raises [`NEXT`] to `below`.
+pub(super) fn reserve(
+    transaction: &WriteTransaction,
+    set_aside: &AtomicU64,
+    below: u64,
+) -> Result<()> {
+    let mut table = transaction.open_table(NEXT)?;
+    let next = table.get(())?.map_or(below, |next| next.value().max(below));
+    table.insert((), next)?;
+    set_aside.store(next, Ordering::Relaxed);
     Ok(())
 }
 

@@ -67,7 +67,7 @@ async fn a_nearly_full_disk_refuses_new_messages_and_still_settles_stored_ones()
     assert_eq!(tables.bodies(&[7, 8]).await.unwrap(), [Some(b"one".to_vec()), None]);
     let shop = "shop".parse::<Group>().unwrap();
     tables.settle(vec![(shop.clone(), 7, Settled::Handled)]).await.unwrap();
-    tables.handled(&shop, NodeId::from_bytes([4; 32]), 1, 1).await.unwrap();
+    tables.handled(&shop, single(NodeId::from_bytes([4; 32]), 1, 1)).await.unwrap();
     assert_eq!(tables.messages(0).unwrap(), []);
     disk.set_free(1 << 40);
     tables.keep(8, kept(&["shop"])).await.unwrap();
@@ -79,10 +79,10 @@ async fn handled_messages_are_remembered_from_the_floor_upwards() {
     let tables = MessageTables::new(Database::open(&folder.path().join("db")).unwrap());
     let (group, node) = ("shop".parse::<Group>().unwrap(), NodeId::from_bytes([4; 32]));
     for (sequence, floor) in [(5, 3), (6, 3), (9, 6), (10, 4)] {
-        tables.handled(&group, node, sequence, floor).await.unwrap();
+        tables.handled(&group, single(node, sequence, floor)).await.unwrap();
     }
     let other = NodeId::from_bytes([5; 32]);
-    tables.handled(&group, other, 1, 1).await.unwrap();
+    tables.handled(&group, single(other, 1, 1)).await.unwrap();
     let handled = tables.load().unwrap().handled;
     assert_eq!(handled[&(group.clone(), node)], (6, [6, 9, 10].into()));
     assert_eq!(handled[&(group, other)], (1, [1].into()));
@@ -93,11 +93,11 @@ async fn each_epoch_keeps_its_own_floor_and_the_lowest_are_evicted() {
     let folder = tempfile::tempdir().unwrap();
     let tables = MessageTables::new(Database::open(&folder.path().join("db")).unwrap());
     let (group, node) = ("shop".parse::<Group>().unwrap(), NodeId::from_bytes([4; 32]));
-    tables.handled(&group, node, 6, 5).await.unwrap();
+    tables.handled(&group, single(node, 6, 5)).await.unwrap();
     let start = |epoch: usize| (1 << 60) + ((epoch as u64) << 40);
     for epoch in (1..=Epoch::MAX_REMEMBERED).chain([0]) {
-        tables.handled(&group, node, start(epoch), 0).await.unwrap();
-        tables.handled(&group, node, start(epoch) + 2, start(epoch) + 1).await.unwrap();
+        tables.handled(&group, single(node, start(epoch), 0)).await.unwrap();
+        tables.handled(&group, single(node, start(epoch) + 2, start(epoch) + 1)).await.unwrap();
     }
     let stored = tables.load().unwrap();
     let kept = || (0..=Epoch::MAX_REMEMBERED).filter(|epoch| *epoch != 1).map(start);
@@ -166,4 +166,8 @@ async fn sites_share_one_body_and_settle_it_one_by_one() {
     tables.settle(vec![(south, 9, Settled::Handled)]).await.unwrap();
     assert_eq!(tables.bodies(&[7, 9]).await.unwrap(), [None, None]);
     assert_eq!(database.read().unwrap().open_table(EXTRAS).unwrap().len().unwrap(), 0);
+}
+
+fn single(publisher: NodeId, sequence: u64, floor: u64) -> Remembered {
+    Remembered::single(wattle_contracts::message::MessageId { publisher, sequence }, floor)
 }

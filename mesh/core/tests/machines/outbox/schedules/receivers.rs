@@ -63,7 +63,8 @@ impl World {
             self.given[to].insert(sequence, false);
             handling.not_handled(&CallError::new(ErrorKind::Trapped, "no"));
         } else {
-            let (id, floor) = handling.handled(inbox).unwrap();
+            let wattle_mesh_core::outbox::Remembered { id, floor, .. } =
+                handling.handled(inbox).unwrap();
             assert_eq!(id.sequence, sequence);
             self.doubles += u64::from(!self.handled.insert(sequence));
             // Written in order, and before the answer goes out.

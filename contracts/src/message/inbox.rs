@@ -1,0 +1,145 @@
+//! The statements that record a message in its subscriber's inbox.
+//!
+//! `wattle_inbox` is the released table: it has the messages from the publisher's floor on, and a node of 0.3 takes every
+//! lower one for a duplicate. That can't tell a handled message from one that a restore has taken back. So a trigger also
+//! adds each message to `wattle_inbox_position`, which has the handled sequences exactly, as runs. The trigger is a part of the
+//! database, and so covers the messages that a node of 0.3 records.
+//!
+//! The run that begins at -1 covers all sequences that the publisher can't send again.
+
+use serde_json::json;
+
+use crate::provider::{SqlStatement, SqlValue};
+
+const IS_INSTALLED: &str = "SELECT 1 FROM sqlite_schema WHERE name = 'wattle_inbox_recorded'";
+
+const INSTALL: [&str; 5] = [
+    // The second key finds the highest floor.
+    "CREATE TABLE IF NOT EXISTS wattle_inbox (stream text NOT NULL, \
+     sequence integer NOT NULL, floor integer NOT NULL, PRIMARY KEY (stream, sequence), \
+     UNIQUE (stream, floor, sequence)) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS wattle_inbox_position (stream text NOT NULL, \
+     first integer NOT NULL, last integer NOT NULL, PRIMARY KEY (stream, first)) WITHOUT ROWID",
+    "DELETE FROM wattle_inbox_position",
+    "INSERT INTO wattle_inbox_position SELECT stream, -1, max(floor) - 1 FROM wattle_inbox GROUP BY stream \
+     UNION ALL SELECT stream, sequence, sequence FROM wattle_inbox",
+    // The new run takes the place of the one that ends before it, and swallows the one that begins after it.
+    "CREATE TRIGGER wattle_inbox_recorded AFTER INSERT ON wattle_inbox BEGIN \
+     INSERT INTO wattle_inbox_position VALUES (new.stream, \
+       coalesce((SELECT first FROM (SELECT first, last FROM wattle_inbox_position \
+         WHERE stream = new.stream AND first BETWEEN 0 AND new.sequence ORDER BY first DESC LIMIT 1) \
+         WHERE last >= new.sequence - 1), new.sequence), \
+       coalesce((SELECT last FROM wattle_inbox_position \
+         WHERE stream = new.stream AND first = new.sequence + 1), new.sequence)) \
+       ON CONFLICT DO UPDATE SET last = max(last, excluded.last); \
+     DELETE FROM wattle_inbox_position WHERE stream = new.stream AND first = new.sequence + 1; \
+     DELETE FROM wattle_inbox WHERE stream = new.stream AND sequence < new.floor; \
+     END",
+];
+
+/// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message.
+const LOOK_UP: &str = "SELECT coalesce(group_concat(\
+       coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 AND first = -1), -1) >= value ->> 1 \
+       OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 \
+         AND first BETWEEN 0 AND value ->> 1 ORDER BY first DESC LIMIT 1), -1) >= value ->> 1, \
+       '' ORDER BY key), '') FROM json_each($1)";
+
+const RECORD: &str = "INSERT INTO wattle_inbox (stream, sequence, floor) VALUES ($1, $2, $3) \
+     ON CONFLICT DO NOTHING";
+
+const FORGET: [&str; 2] = [
+    "INSERT INTO wattle_inbox_position VALUES ($1, -1, $2 - 1) \
+     ON CONFLICT DO UPDATE SET last = excluded.last WHERE excluded.last > last",
+    "DELETE FROM wattle_inbox_position WHERE stream = $1 AND first BETWEEN 0 AND $2 AND last < $2",
+];
+
+/// A message as an inbox names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InboxKey {
+    /// The group and the publisher, within which sequences are compared.
+    pub stream: String,
+    /// The message's sequence.
+    pub sequence: i64,
+}
+
+/// The entry of one message in its subscriber's inbox.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InboxEntry {
+    /// The name under which the subscriber opens the database.
+    pub database: String,
+    /// The message; `None` if the sender only asks for `after`.
+    pub key: Option<InboxKey>,
+    /// The sequence below which the stream is settled; at most the message's.
+    pub floor: i64,
+    /// The sequence below which the stream is never sent again, if the inbox should note that now.
+    pub forget_below: Option<i64>,
+    /// The messages that the inbox must have, or it has gone back in time.
+    pub after: Vec<InboxKey>,
+    /// The same message under the groups for which it has waited before.
+    pub formerly: Vec<InboxKey>,
+    /// Whether its deadline has passed.
+    pub is_late: bool,
+}
+
+/// What an inbox knows of a message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InboxVerdict {
+    /// It lacks earlier messages. With a digit for each of [`InboxEntry::after`], 0 if it lacks that one.
+    Behind(String),
+    /// It has the message.
+    Recorded,
+    /// A former group has handled the message. It is to be recorded without the handler.
+    Inherited,
+    /// The message is new.
+    New,
+}
+
+impl InboxEntry {
+    /// Returns a row if [`Self::install`] has run.
+    pub fn is_installed() -> SqlStatement {
+        SqlStatement { text: IS_INSTALLED.into(), parameters: Vec::new(), returns_rows: true }
+    }
+
+    /// Creates the tables, and takes over what a node of 0.3 has recorded.
+    pub fn install() -> impl Iterator<Item = SqlStatement> {
+        INSTALL.into_iter().map(|text| SqlStatement::change(text, Vec::new()))
+    }
+
+    /// Returns the text for [`Self::verdict`].
+    pub fn look_up(&self) -> SqlStatement {
+        let keys = self.after.iter().chain(&self.key).chain(&self.formerly);
+        let pairs: serde_json::Value = keys.map(|key| json!([key.stream, key.sequence])).collect();
+        let parameters = vec![SqlValue::Text(pairs.to_string())];
+        SqlStatement { text: LOOK_UP.into(), parameters, returns_rows: true }
+    }
+
+    /// Reads the result of [`Self::look_up`].
+    pub fn verdict(&self, digits: &str) -> InboxVerdict {
+        let (after, own) = digits.split_at_checked(self.after.len()).unwrap_or((digits, ""));
+        if after.contains('0') {
+            InboxVerdict::Behind(after.into())
+        } else if self.key.is_none() || own.starts_with('1') {
+            InboxVerdict::Recorded
+        } else if own.contains('1') {
+            InboxVerdict::Inherited
+        } else {
+            InboxVerdict::New
+        }
+    }
+
+    /// Records the message. Only valid unless the inbox is behind, or it would forget what it lacks.
+    pub fn record(&self) -> Vec<SqlStatement> {
+        let Some(InboxKey { stream, sequence }) = &self.key else { return Vec::new() };
+        let statement = |text, numbers: &[i64]| {
+            let numbers = numbers.iter().copied().map(SqlValue::Integer);
+            let stream = SqlValue::Text(stream.clone());
+            SqlStatement::change(text, [stream].into_iter().chain(numbers).collect())
+        };
+
+        let mut all = vec![statement(RECORD, &[*sequence, self.floor])];
+        if let Some(below) = self.forget_below {
+            all.extend(FORGET.map(|text| statement(text, &[below])));
+        }
+        all
+    }
+}

@@ -1,0 +1,646 @@
+//! The log of the messages that commit with a database's transactions, on the node that serves the database.
+//!
+//! **Delivery.** A publisher inserts a row ([`OutboxWriter`](super::OutboxWriter)). The log reads new rows, and gives each a
+//! place in the outbox's queues, in memory only. The results return to the database in batches, so a commit is the only sync
+//! that a message waits for. A crash or a change of leader loses the last batch. Those messages are sent again under the same
+//! ids, by which the receiver recognizes them.
+//!
+//! A node of 0.3 and a bundle know a message only by the sequence that its node has given it. So while either is involved, the
+//! message is also *copied* to the node's disk, where that sequence survives a restart.
+//!
+//! **Retention.** A message that no queue needs any more stays for its provider's `retain`, with its result for each queue.
+//!
+//! **Catching up.** The log notices an inbox that has gone back in time ([`position`]), asks which of the retained messages it
+//! lacks, and sends those again before any newer one. What it no longer retains, it reports.
+//!
+//! **Changed subscriptions.** A message that has lost its subscriber waits in a queue of its own, until the group takes the
+//! subject again or has a successor ([`history`]).
+//!
+//! The driver calls [`Outbox::open_log`], runs each task of [`Outbox::next_log_task`], and reports its result. It asks again
+//! after a commit, after any other change of the outbox, and at [`Outbox::log_wake_at`].
+
+mod catch_up;
+mod history;
+mod jobs;
+mod links;
+mod position;
+mod reading;
+mod retention;
+mod store;
+mod tables;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject};
+use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
+use wattle_contracts::record::{App, ProviderKind};
+use wattle_contracts::trust::UnixMillis;
+
+use self::catch_up::Probe;
+use self::history::History;
+use self::jobs::{Job, Orders, Purpose};
+pub use self::jobs::{Order, OrderError, Replay, Ticket};
+use self::links::Links;
+pub use self::links::{Bodies, BodyQuery};
+pub use self::position::LostMessages;
+use self::position::Position;
+pub use self::reading::{CopiedMessage, SkippedRow};
+use self::reading::{Loading, Reading};
+use self::store::{Changes, Reply, Request, Usage};
+pub use self::tables::{
+    MessageOutcome, Statements, create_log_tables, outcome_query, read_outcome,
+};
+use super::{
+    Action, GroupStatus, MessageRouter, Outbox, OutboxTime, PublishedFrom, QueueKey, Reach,
+    SitePublishError,
+};
+use crate::desired_state::DesiredState;
+use crate::stores::EpochDirectory;
+use crate::time::Time;
+
+/// Delay before results are written, so that they share a transaction.
+const RESULT_DELAY: Duration = Duration::from_millis(250);
+
+/// Delay before the recipients and the age of waiting messages are written. Without them, the next leader chooses anew.
+const RECIPIENT_DELAY: Duration = Duration::from_secs(600);
+
+/// Number of changed messages at which they are written at once.
+const MAX_UNWRITTEN: usize = 2000;
+
+/// Delay after a failure of the database.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Minimum interval between two reviews of the subscribers.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Number of rows in one read, and in one with the largest bodies.
+const PAGE: usize = 256;
+const SMALL_PAGE: usize = 24;
+
+/// Number of sequences that one write reserves. Half of them remain before each read.
+const RESERVATION: u64 = 1_000_000;
+
+/// The label in the name of a queue whose messages have no subscriber.
+const SUBSCRIPTION: &str = "subscription";
+
+/// The names of stored values. A position has the name of its queue.
+const CLOCK: &str = "clock";
+const SUBSCRIPTIONS: &str = "subscriptions";
+
+/// A database with a log.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogName {
+    /// The SQL provider.
+    pub store: ComponentId,
+    /// The database.
+    pub database: String,
+}
+
+/// An open log. The id is not used again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogId(u32);
+
+/// The subscribers, and the ways to them.
+pub trait Routes: Reach {
+    /// The router.
+    fn router(&self) -> MessageRouter<'_>;
+    /// See [`MessageRouter::checked_recipients`].
+    fn recipients(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+    ) -> Result<BTreeSet<Group>, SitePublishError>;
+    /// Whether all known nodes [read envelopes](Reach::reads_envelopes).
+    fn all_read_envelopes(&self) -> bool;
+}
+
+/// The circumstances of a step of a log.
+#[derive(Clone, Copy)]
+pub struct LogContext<'a> {
+    /// The node's clock.
+    pub now: Time,
+    /// The outbox's clock.
+    pub time: OutboxTime,
+    /// The wall clock.
+    pub wall: UnixMillis,
+    /// The declared apps.
+    pub desired: &'a DesiredState,
+    /// The recorded histories of stores.
+    pub epochs: &'a EpochDirectory,
+    /// The subscribers.
+    pub routes: &'a dyn Routes,
+}
+
+/// A task for the driver of a log.
+#[derive(Debug, Clone, PartialEq)]
+pub enum LogTask {
+    /// Run the statements, and pass their results to [`Outbox::log_task_done`].
+    Run(Statements),
+    /// Store on the node's disk that all sequences below this one may be in use, then call [`Outbox::reserved`].
+    Reserve(u64),
+}
+
+/// The other results of a step of a log.
+#[derive(Debug, Default)]
+pub struct LogOutput {
+    /// Actions of the outbox.
+    pub actions: Vec<Action>,
+    /// Messages to store on the node's disk before the next task, each followed by [`Outbox::written`].
+    pub copies: Vec<CopiedMessage>,
+    /// Number of new messages without a copy.
+    pub published: u64,
+    /// The first row that was skipped, for the node's log.
+    pub skipped: Option<SkippedRow>,
+    /// The gaps that were found.
+    pub lost: Vec<(Group, LostMessages)>,
+}
+
+/// The open logs of a node.
+#[derive(Debug, Default)]
+pub(super) struct Logs {
+    open: BTreeMap<LogId, Log>,
+    opened: u32,
+    links: Links,
+    orders: Orders,
+    /// The node's disk knows that the sequences below may be in use. A receiver would discard one that is used twice.
+    reserved: u64,
+}
+
+#[derive(Debug)]
+struct Log {
+    id: LogId,
+    name: LogName,
+    load: Load,
+    /// Whether the database has the tables besides `wattle_outbox`.
+    has_tables: bool,
+    running: Option<Request>,
+    /// Nothing runs before this time, after a failure.
+    paused_until: Time,
+    page: usize,
+    reading: Reading,
+    changes: Changes,
+    /// The shortest delay that the newest changes have asked for, and the time that follows from the earlier ones.
+    write_within: Option<Duration>,
+    write_at: Time,
+    /// The log's clock minus the outbox's, in milliseconds.
+    offset: i64,
+    history: History,
+    has_new_history: bool,
+    subscribers: BTreeMap<Group, Subscriber>,
+    usage: Usage,
+    /// The most messages, and bytes, that wait in one queue.
+    backlog: (u64, u64),
+    jobs: VecDeque<Job>,
+    /// The rows with a deadline, by their sequences in the outbox.
+    deadlines: BTreeSet<(UnixMillis, u64)>,
+    needs_review: bool,
+    reviewed: Option<Time>,
+    /// The time at which the last pruning has ended.
+    pruned_at: Option<Time>,
+    /// Whether the unclaimed messages wait for the upgrade of older nodes.
+    awaits_upgrade: bool,
+}
+
+/// What a log has yet to read of its stored values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Load {
+    All,
+    Usage,
+    Nothing,
+}
+
+/// The state of one queue in one log.
+#[derive(Debug, Default)]
+struct Subscriber {
+    position: Position,
+    has_new_position: bool,
+    loading: Loading,
+    probe: Probe,
+}
+
+/// The log's clock, with the outbox's clock of the node that has written it. That node can continue without a gap.
+#[derive(Serialize, Deserialize)]
+struct StoredClock {
+    time: u64,
+    node: NodeId,
+    node_time: OutboxTime,
+}
+
+/// The SQL providers that are the outbox of a messaging provider, in any version that a node may run.
+pub fn log_stores(desired: &DesiredState) -> impl Iterator<Item = ComponentId> {
+    let apps = desired.apps().flat_map(move |app| versions(desired, &app.name));
+    apps.flat_map(|app| {
+        let outboxes = app.providers.values().filter_map(|spec| spec.outbox.clone());
+        outboxes.map(move |name| ComponentId::new(app.name.clone(), name))
+    })
+}
+
+/// The version of `app` that this node runs, then the declared and the previous one.
+fn versions<'a>(
+    desired: &'a DesiredState,
+    app: &AppName,
+) -> impl Iterator<Item = &'a App> + use<'a> {
+    let declared = desired.update(app).map(|update| &update.declared);
+    let previous = declared.and_then(|app| app.update.as_deref()).map(|update| &*update.previous);
+    [desired.app(app), declared, previous].into_iter().flatten()
+}
+
+/// The queue for the messages that `group` no longer subscribes to.
+fn bereft_queue(group: &Group) -> Group {
+    group.at(GroupSite::new(SUBSCRIPTION, "none"))
+}
+
+/// The queue for the messages of `provider` that have never had a subscriber.
+fn unclaimed_queue(provider: &ComponentId) -> Group {
+    Group::new(provider.app.clone(), provider.name.clone())
+        .at(GroupSite::new(SUBSCRIPTION, "never"))
+}
+
+/// Whether the messages of `queue` have no subscriber.
+pub(super) fn lacks_subscription(queue: &Group) -> bool {
+    queue.site.as_ref().is_some_and(|site| site.label() == SUBSCRIPTION)
+}
+
+impl Outbox {
+    /// Opens the log of a database that this node has begun to serve.
+    pub fn open_log(&mut self, name: LogName) -> LogId {
+        self.logs.opened += 1;
+        let id = LogId(self.logs.opened);
+        self.logs.open.insert(id, Log::new(id, name));
+        id
+    }
+
+    /// Closes a log whose database this node no longer serves, or that was replaced. Only copies stay in the outbox.
+    pub fn close_log(&mut self, id: LogId) {
+        let Some(log) = self.logs.open.remove(&id) else { return };
+        log.jobs.iter().for_each(|job| self.logs.orders.interrupted(job));
+        self.unlink_all(&log);
+    }
+
+    /// Reports that a transaction may have committed.
+    pub fn log_committed(&mut self, id: LogId) {
+        self.logs.open.get_mut(&id).into_iter().for_each(|log| log.reading.has_news = true);
+    }
+
+    /// Reports that another node may have served the database in between.
+    pub fn reload_log(&mut self, id: LogId) {
+        self.logs.open.get_mut(&id).into_iter().for_each(|log| log.load = Load::All);
+    }
+
+    /// Reports that the records or the reachable nodes have changed.
+    pub fn review_logs(&mut self) {
+        self.logs.open.values_mut().for_each(|log| log.needs_review = true);
+    }
+
+    /// Reports that a [`LogTask::Reserve`] has reached the disk.
+    pub fn reserved(&mut self, below: u64) {
+        self.logs.reserved = self.logs.reserved.max(below);
+    }
+
+    /// The next task of a log, once the previous one is done.
+    pub fn next_log_task(
+        &mut self,
+        id: LogId,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> Option<LogTask> {
+        self.with_log(id, out, |outbox, log, out| {
+            if log.running.is_some() || cx.now < log.paused_until {
+                return None;
+            }
+            if outbox.next.saturating_add(RESERVATION / 2) > outbox.logs.reserved {
+                return Some(LogTask::Reserve(outbox.next.saturating_add(RESERVATION)));
+            }
+
+            let request = outbox.next_request(log, cx, out)?;
+            let statements = tables::statements(&request, log.has_tables);
+            log.running = Some(request);
+            Some(LogTask::Run(statements))
+        })?
+    }
+
+    /// Handles the results of a [`LogTask::Run`]. After an error, the log tries again by itself.
+    pub fn log_task_done(
+        &mut self,
+        id: LogId,
+        result: Result<Vec<SqlReply>, SqlError>,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> Result<(), SqlError> {
+        let done = self.with_log(id, out, |outbox, log, out| {
+            let Some(request) = log.running.take() else { return Ok(()) };
+            let app = &log.name.store.app;
+            let reply = match result.and_then(|replies| tables::reply(app, &request, replies)) {
+                Ok(reply) => reply,
+                Err(error) => match log.failed(&request, error, cx.now)? {
+                    Some(empty) => empty,
+                    None => return Ok(()),
+                },
+            };
+
+            match (request, reply) {
+                (_, Reply::Loaded(values, usage)) => outbox.loaded(log, values, usage, cx, out),
+                (Request::Scan(scan), Reply::Rows(rows)) => {
+                    outbox.scanned(log, &scan, rows, cx, out)
+                }
+                (Request::Write(changes), Reply::Written(completed)) => {
+                    log.has_tables = true;
+                    log.usage.add(completed, changes.time);
+                    log.jobs.front_mut().into_iter().for_each(Job::written);
+                }
+                _ => {}
+            }
+            Ok(())
+        });
+        done.unwrap_or(Ok(()))
+    }
+
+    /// The time at which a log that has no task may have one, without any input.
+    pub fn log_wake_at(&self, id: LogId, cx: LogContext<'_>) -> Time {
+        let Some(log) = self.logs.open.get(&id) else { return Time::NEVER };
+        if cx.now < log.paused_until {
+            return log.paused_until;
+        }
+
+        let review = log.reviewed.filter(|_| log.needs_review).map(|at| at.plus(REVIEW_INTERVAL));
+        let probes = log.subscribers.values().filter_map(|one| one.probe.due());
+        let refills = log.subscribers.values().filter_map(|one| one.loading.due());
+        let deadline = log.deadlines.first().map(|(deadline, _)| {
+            cx.now.plus(Duration::from_millis(deadline.0.saturating_sub(cx.wall.0)))
+        });
+        let once =
+            [Some(log.write_at), review, deadline, log.reading.due(), self.prune_at(log, cx)];
+        let all = once.into_iter().flatten().chain(probes).chain(refills);
+        all.filter(|at| *at > cx.now).min().unwrap_or(Time::NEVER)
+    }
+
+    /// Adds what the logs know of a queue.
+    pub(super) fn add_log_status(&self, status: &mut GroupStatus) {
+        for log in self.logs.open.values() {
+            let Some(subscriber) = log.subscribers.get(&status.group) else { continue };
+            status.waiting += subscriber.loading.left_out;
+            status.expired += subscriber.position.given_up;
+            status.lost.extend(&subscriber.position.lost);
+            status.unclaimed += log.unclaimed(&status.group);
+        }
+    }
+
+    /// Runs `work` on a log, which is taken out so that it can use the rest of the outbox.
+    fn with_log<T>(
+        &mut self,
+        id: LogId,
+        out: &mut LogOutput,
+        work: impl FnOnce(&mut Self, &mut Log, &mut LogOutput) -> T,
+    ) -> Option<T> {
+        let mut log = self.logs.open.remove(&id)?;
+        let result = work(self, &mut log, out);
+        self.logs.open.insert(id, log);
+        self.settle_uncopied(&mut out.actions, 0);
+        Some(result)
+    }
+
+    fn next_request(
+        &mut self,
+        log: &mut Log,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> Option<Request> {
+        if log.load != Load::Nothing {
+            // Loading replaces the positions, so the newer ones are written first.
+            let write = if log.load == Load::All { log.take_write(cx) } else { None };
+            return write.or(Some(Request::Load));
+        }
+
+        if log.needs_review && log.reviewed.is_none_or(|at| cx.now.since(at) >= REVIEW_INTERVAL) {
+            self.review(log, cx, out);
+        }
+        self.send_probes(log, cx, out);
+        self.expire_late(log, cx, out);
+        self.plan_pruning(log, cx);
+
+        if let Some(delay) = log.write_within.take() {
+            log.write_at = log.write_at.min(cx.now.plus(delay));
+        }
+        let unwritten = log.changes.progress.len().max(log.changes.pruned.len());
+        if (cx.now >= log.write_at || unwritten >= MAX_UNWRITTEN)
+            && let Some(write) = log.take_write(cx)
+        {
+            return Some(write);
+        }
+
+        // A new subscriber gets the unclaimed messages before any newer one.
+        let reclaims = log.jobs.iter().any(|job| matches!(job.purpose, Purpose::Reclaim));
+        let read = if reclaims { None } else { self.next_read(log, cx) };
+        read.or_else(|| self.step_jobs(log, cx, out))
+    }
+
+    fn loaded(
+        &mut self,
+        log: &mut Log,
+        values: BTreeMap<String, String>,
+        usage: Usage,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) {
+        log.has_tables = !values.is_empty();
+        log.usage = usage;
+        let unclaimed = log.usage.classes.keys().filter(|class| class.is_unclaimed);
+        for queue in unclaimed.filter_map(|class| log.queue_of(class)).collect::<Vec<_>>() {
+            self.subscriber(log, &queue);
+        }
+        if std::mem::replace(&mut log.load, Load::Nothing) == Load::Usage {
+            return;
+        }
+
+        if let Some(clock) = stored::<StoredClock>(&values, CLOCK) {
+            let is_own = clock.node == cx.routes.router().me;
+            let passed = if is_own { cx.time.0.saturating_sub(clock.node_time.0) } else { 0 };
+            log.offset = clock.time.saturating_add(passed).wrapping_sub(cx.time.0).cast_signed();
+        }
+        if let Some(history) = stored(&values, SUBSCRIPTIONS) {
+            log.history = history;
+        }
+        for (name, value) in values.iter().filter(|(name, _)| name.contains('/')) {
+            if let (Ok(queue), Ok(position)) = (name.parse(), serde_json::from_str(value)) {
+                let subscriber = self.subscriber(log, &queue);
+                subscriber.position = position;
+                subscriber.probe.request();
+            }
+        }
+
+        log.reading.start_again();
+        log.plan_reclaim();
+        self.review(log, cx, out);
+    }
+
+    /// Follows the subscriptions and the reachable nodes.
+    fn review(&mut self, log: &mut Log, cx: LogContext<'_>, out: &mut LogOutput) {
+        log.needs_review = false;
+        log.reviewed = Some(cx.now);
+        log.follow_subscriptions(cx);
+        self.review_loading(log, cx, out);
+        log.review_probes(cx);
+        if log.awaits_upgrade && cx.routes.all_read_envelopes() {
+            log.awaits_upgrade = false;
+            log.plan_reclaim();
+        }
+    }
+
+    /// The state of `queue` in `log`. The queue is listed from now on.
+    fn subscriber<'a>(&mut self, log: &'a mut Log, queue: &Group) -> &'a mut Subscriber {
+        log.subscribers.entry(queue.clone()).or_insert_with(|| {
+            self.queues.entry(QueueKey::own(queue.clone())).or_default();
+            Subscriber::default()
+        })
+    }
+}
+
+impl Log {
+    fn new(id: LogId, name: LogName) -> Self {
+        Self {
+            id,
+            name,
+            load: Load::All,
+            has_tables: false,
+            running: None,
+            paused_until: Time::ZERO,
+            page: PAGE,
+            reading: Reading::default(),
+            changes: Changes::default(),
+            write_within: None,
+            write_at: Time::NEVER,
+            offset: 0,
+            history: History::default(),
+            has_new_history: false,
+            subscribers: BTreeMap::new(),
+            usage: Usage::default(),
+            backlog: (0, 0),
+            jobs: VecDeque::new(),
+            deadlines: BTreeSet::new(),
+            needs_review: false,
+            reviewed: None,
+            pruned_at: None,
+            awaits_upgrade: false,
+        }
+    }
+
+    /// The log's clock. Like the outbox's, it counts only the time for which a machine has served.
+    fn clock(&self, time: OutboxTime) -> u64 {
+        time.0.saturating_add_signed(self.offset)
+    }
+
+    fn write_within(&mut self, delay: Duration) {
+        self.write_within = Some(self.write_within.map_or(delay, |before| before.min(delay)));
+    }
+
+    /// The write of all changes, if there are any.
+    fn take_write(&mut self, cx: LogContext<'_>) -> Option<Request> {
+        self.write_at = Time::NEVER;
+        self.write_within = None;
+        for (queue, subscriber) in &mut self.subscribers {
+            if std::mem::take(&mut subscriber.has_new_position) {
+                self.changes.values.insert(queue.to_string(), text(&subscriber.position));
+            }
+        }
+        // A database gets no tables before its first message.
+        if (self.has_tables || !self.changes.is_empty())
+            && std::mem::take(&mut self.has_new_history)
+        {
+            self.changes.values.insert(SUBSCRIPTIONS.into(), text(&self.history));
+        }
+        if self.changes.is_empty() {
+            return None;
+        }
+
+        let time = self.clock(cx.time);
+        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time };
+        self.changes.values.insert(CLOCK.into(), text(&clock));
+        Some(Request::Write(Changes { time, ..std::mem::take(&mut self.changes) }))
+    }
+
+    /// Handles a failed request. Returns a reply if it only found no table.
+    fn failed(
+        &mut self,
+        request: &Request,
+        error: SqlError,
+        now: Time,
+    ) -> Result<Option<Reply>, SqlError> {
+        match (request, error.kind) {
+            (Request::Load, SqlErrorKind::NoSuchTable) => {
+                return Ok(Some(Reply::Loaded(BTreeMap::new(), Usage::default())));
+            }
+            // The first message creates `wattle_outbox`.
+            (Request::Scan(_), SqlErrorKind::NoSuchTable) if !self.has_tables => {
+                self.reading.cursor = 0;
+                return Ok(Some(Reply::Rows(Vec::new())));
+            }
+            (Request::Scan(scan), SqlErrorKind::TooLarge) if scan.limit > 1 => {
+                self.page = SMALL_PAGE.min(scan.limit / 2);
+                self.reading.has_news = true;
+                return Ok(None);
+            }
+            (Request::Write(unwritten), kind) => {
+                let later = std::mem::replace(&mut self.changes, unwritten.clone());
+                self.changes.extend(later);
+                // Progress in a table that was dropped means nothing.
+                if kind == SqlErrorKind::NoSuchTable && !self.has_tables {
+                    self.changes = Changes::default();
+                }
+                self.write_at = now;
+                self.jobs.front_mut().into_iter().for_each(Job::unwritten);
+            }
+            _ => {}
+        }
+
+        if error.kind == SqlErrorKind::NoSuchTable {
+            self.has_tables = false;
+            self.has_new_history = true;
+        }
+        self.reading.has_news = true;
+        if error.kind == SqlErrorKind::Busy {
+            self.paused_until = now.plus(RESULT_DELAY);
+        } else {
+            self.paused_until = now.plus(RETRY_DELAY);
+            // The database may come back with other rows.
+            self.reading.start_again();
+        }
+        Err(error)
+    }
+
+    /// Records the subscriptions to subjects that may be published into this log. Returns whether they have changed.
+    fn follow_subscriptions(&mut self, cx: LogContext<'_>) -> bool {
+        let store = &self.name.store;
+        let providers = versions(cx.desired, &store.app).flat_map(|app| app.providers.values());
+        let own = providers.filter(|spec| spec.outbox.as_ref() == Some(&store.name));
+        let published = own.flat_map(|spec| match &spec.kind {
+            ProviderKind::Messaging { subjects } => subjects.as_slice(),
+            _ => &[],
+        });
+        let first_tokens: BTreeSet<_> = published.map(|pattern| pattern.first_token()).collect();
+
+        let subscribed = cx.routes.router().subscriptions.in_mesh().filter(|(_, pattern)| {
+            let token = pattern.first_token();
+            token.is_none() || first_tokens.contains(&token) || first_tokens.contains(&None)
+        });
+        let is_changed = self.history.update(subscribed.collect());
+        if is_changed {
+            self.has_new_history = true;
+            self.write_within(RESULT_DELAY);
+            self.reading.read_again_after(0);
+            self.plan_reclaim();
+        }
+        is_changed
+    }
+}
+
+fn stored<T: DeserializeOwned>(values: &BTreeMap<String, String>, name: &str) -> Option<T> {
+    serde_json::from_str(values.get(name)?).ok()
+}
+
+fn text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}

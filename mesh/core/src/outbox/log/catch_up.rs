@@ -1,0 +1,330 @@
+//! Finds the messages that an inbox has lost, and sends them again.
+//!
+//! A delivery notices the loss by itself. A log without new messages *probes* instead: it asks for the heads whenever the
+//! subscriber's nodes or the recorded history of its inbox have changed, and once a day.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::Rng;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::message::{DeliveryStop, Envelope, FromLog, Group, MessageId};
+use wattle_contracts::wire::reasons::Reason;
+
+use super::jobs::{Job, Purpose};
+use super::store::{Progress, Row, RowKey, State};
+use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY};
+use crate::outbox::inbox_entry::inbox_name;
+use crate::outbox::{Action, Outbox, SendOutcome, Sending, backoff};
+use crate::time::Time;
+
+/// Interval between probes while nothing changes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// The least and the most delay after a probe that got no answer.
+const MIN_PROBE_DELAY: Duration = Duration::from_millis(500);
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(300);
+
+/// Number of messages from which on a question is asked. Its answer has a digit for each, and must fit into an error.
+const QUESTION_SIZE: usize = 2048;
+
+/// The subject under which a question travels.
+const QUESTION_SUBJECT: &str = "wattle.position";
+
+/// The schedule of one queue's probes.
+#[derive(Debug, Default)]
+pub(super) struct Probe {
+    due: Option<Time>,
+    /// Whether a probe is under way, or the catch-up that it has begun.
+    is_busy: bool,
+    /// Whether something has changed meanwhile, which the answer may not cover.
+    is_wanted: bool,
+    failures: u32,
+    /// The serving nodes and the history of the inbox at the last review.
+    circumstances: (Vec<NodeId>, u64),
+}
+
+/// The state of a catch-up.
+#[derive(Debug)]
+pub(super) struct CatchUp {
+    pub(super) queue: Group,
+    /// The heads and the marks that the inbox lacks.
+    lacking: Vec<MessageId>,
+    /// Those of the heads that the log has not shown yet.
+    unseen: Vec<MessageId>,
+    /// The handled messages for the next question.
+    candidates: Vec<(RowKey, Progress)>,
+    /// The last message that the inbox has.
+    present: Option<MessageId>,
+    /// Number of messages that are sent again.
+    reopened: usize,
+    is_asking: bool,
+    has_asked_for_marks: bool,
+}
+
+impl Probe {
+    pub(super) fn due(&self) -> Option<Time> {
+        self.due.filter(|_| !self.is_busy)
+    }
+
+    /// Asks as soon as possible.
+    pub(super) fn request(&mut self) {
+        self.due = Some(Time::ZERO);
+        self.is_wanted = true;
+    }
+
+    fn end(&mut self, next: Time) {
+        self.is_busy = false;
+        self.due = Some(if self.is_wanted { Time::ZERO } else { next });
+    }
+}
+
+impl CatchUp {
+    pub(super) fn visit(&mut self, row: &Row, log: &Log) {
+        let Some(subscriber) = log.subscribers.get(&self.queue) else { return };
+        self.unseen.retain(|head| *head != row.key.id());
+        let handled = row.progress.get(&self.queue).filter(|progress| {
+            progress.state == State::Handled && subscriber.position.is_of(&progress.note)
+        });
+        self.candidates.extend(handled.map(|progress| (row.key.clone(), progress.clone())));
+    }
+
+    /// Asks if it has enough messages, or has `walked` the whole log. Returns whether it waits for an answer, or `None` if no
+    /// node can be asked.
+    pub(super) fn asks(
+        &mut self,
+        log: &Log,
+        walked: bool,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> Option<bool> {
+        let is_due =
+            self.candidates.len() >= QUESTION_SIZE || (walked && !self.has_asked_for_marks);
+        if is_due && !self.is_asking {
+            // The marks come last: a message that is not in the log by then has one.
+            let marks = log.subscribers.get(&self.queue)?.position.marks().filter(|_| walked);
+            let ids = self.candidates.iter().map(|(key, _)| key.id()).chain(marks);
+            out.actions.push(log.question(&self.queue, ids, cx)?);
+            self.is_asking = true;
+            self.has_asked_for_marks = walked;
+        }
+        Some(self.is_asking)
+    }
+}
+
+impl Log {
+    /// Records the inbox that the subscriber of `queue` has named.
+    pub(super) fn hear_inbox(&mut self, queue: &Group, inbox: &str) {
+        let Some(subscriber) = self.subscribers.get_mut(queue) else { return };
+        subscriber.position.inbox = Some(inbox.to_owned()).filter(|name| !name.is_empty());
+        subscriber.has_new_position = true;
+        // The inbox may be that of a former group.
+        self.needs_review = true;
+    }
+
+    /// Plans a probe for each queue whose subscriber or inbox may have been restored.
+    pub(super) fn review_probes(&mut self, cx: LogContext<'_>) {
+        let with_heads =
+            self.subscribers.iter().filter(|(_, one)| !one.position.heads().is_empty());
+        let queues: Vec<Group> = with_heads.map(|(queue, _)| queue.clone()).collect();
+        if queues.is_empty() {
+            return;
+        }
+
+        let histories: BTreeMap<String, u64> =
+            cx.epochs.fingerprints().map(|(store, print)| (inbox_name(store), print)).collect();
+        for queue in queues {
+            let mut nodes =
+                self.asked_for(&queue, cx).map(|via| cx.routes.serving(via)).unwrap_or_default();
+            nodes.sort_unstable();
+            let Some(subscriber) = self.subscribers.get_mut(&queue) else { continue };
+            let history = subscriber.position.inbox.as_ref().and_then(|inbox| histories.get(inbox));
+            let circumstances = (nodes, history.copied().unwrap_or_default());
+            if subscriber.probe.circumstances != circumstances {
+                subscriber.probe.circumstances = circumstances;
+                subscriber.probe.failures = 0;
+                subscriber.probe.request();
+            }
+        }
+    }
+
+    /// The queue whose subscriber can be asked about `queue`: itself, or a declared one with the same inbox.
+    fn asked_for<'a>(&'a self, queue: &'a Group, cx: LogContext<'_>) -> Option<&'a Group> {
+        let is_declared =
+            |queue: &Group| cx.routes.router().subscriptions.component(queue).is_some();
+        if is_declared(queue) {
+            return Some(queue);
+        }
+        let inbox = &self.subscribers.get(queue)?.position.inbox;
+        let sharing = self.subscribers.iter().filter(|(_, other)| other.position.inbox == *inbox);
+        sharing.map(|(other, _)| other).find(|other| is_declared(other))
+    }
+
+    /// Asks which of `ids` the inbox of `queue` lacks, if a node can be asked.
+    fn question(
+        &self,
+        queue: &Group,
+        ids: impl Iterator<Item = MessageId>,
+        cx: LogContext<'_>,
+    ) -> Option<Action> {
+        let via = self.asked_for(queue, cx)?;
+        let node =
+            cx.routes.serving(via).into_iter().find(|node| cx.routes.reads_envelopes(*node))?;
+        let log = FromLog {
+            inbox: self.subscribers.get(queue)?.position.inbox.clone(),
+            after: ids.collect(),
+            question: Some(queue.clone()),
+            ..FromLog::default()
+        };
+        Some(Action::Deliver(Sending {
+            group: via.clone(),
+            node,
+            subject: QUESTION_SUBJECT.parse().ok()?,
+            sequences: vec![0],
+            floor: 0,
+            on_behalf: None,
+            envelopes: vec![Envelope { settled_from: None, log: Some(log) }],
+            asks: Some(self.id),
+        }))
+    }
+
+    /// Gives up the catch-up of `queue`. Its heads are unchanged, so a later probe begins another.
+    pub(super) fn abandon_catch_up(&mut self, queue: &Group, again: Time) {
+        let is_own =
+            |job: &mut Job| matches!(&job.purpose, Purpose::CatchUp(it) if it.queue == *queue);
+        if self.jobs.pop_front_if(is_own).is_some() {
+            // It may have found some messages already.
+            self.write_within(Duration::ZERO);
+            self.reading.read_again_after(0);
+        }
+        if let Some(subscriber) = self.subscribers.get_mut(queue) {
+            subscriber.probe.is_wanted = false;
+            subscriber.probe.end(again);
+        }
+    }
+}
+
+impl Outbox {
+    /// Sends the probes that are due.
+    pub(super) fn send_probes(&mut self, log: &mut Log, cx: LogContext<'_>, out: &mut LogOutput) {
+        let due = log
+            .subscribers
+            .iter()
+            .filter(|(_, one)| one.probe.due().is_some_and(|at| at <= cx.now));
+        for queue in due.map(|(queue, _)| queue.clone()).collect::<Vec<_>>() {
+            let heads = log.subscribers.get(&queue).map_or(&[][..], |one| one.position.heads());
+            let question =
+                log.question(&queue, heads.iter().copied(), cx).filter(|_| !heads.is_empty());
+            let Some(subscriber) = log.subscribers.get_mut(&queue) else { continue };
+            subscriber.probe.is_wanted = false;
+            subscriber.probe.is_busy = question.is_some();
+            subscriber.probe.due = Some(cx.now.plus(PROBE_INTERVAL));
+            out.actions.extend(question);
+        }
+    }
+
+    /// Handles the result of a question of the log `id`.
+    pub(in crate::outbox) fn answered(
+        &mut self,
+        now: Time,
+        (id, sending): (LogId, &Sending),
+        outcome: SendOutcome,
+        random: &mut impl Rng,
+    ) {
+        let sent = sending.envelopes.first().and_then(|envelope| envelope.log.as_ref());
+        let Some((log, sent)) = self.logs.open.get_mut(&id).zip(sent) else { return };
+        let Some(queue) = &sent.question else { return };
+        let (is_done, why) = match outcome {
+            SendOutcome::Answered(reply) => match reply.stopped {
+                Some(DeliveryStop::Busy(why)) => (false, why),
+                _ => (reply.handled > 0, String::new()),
+            },
+            SendOutcome::Lost(_) => (false, String::new()),
+        };
+        if let Some(inbox) = Reason::OtherInbox.detail_in(&why).filter(|_| *queue == sending.group)
+        {
+            log.hear_inbox(queue, inbox);
+        }
+
+        let digits =
+            Reason::InboxBehind.detail_in(&why).filter(|it| it.len() == sent.after.iter().count());
+        let Some(subscriber) = log.subscribers.get_mut(queue) else { return };
+        if !is_done && digits.is_none() {
+            subscriber.probe.failures = subscriber.probe.failures.saturating_add(1);
+            let delay =
+                backoff(subscriber.probe.failures, MIN_PROBE_DELAY, MAX_PROBE_DELAY, random);
+            return log.abandon_catch_up(queue, now.plus(delay));
+        }
+        subscriber.probe.failures = 0;
+        let named = sent
+            .after
+            .iter()
+            .zip(digits.unwrap_or_default().bytes().chain(std::iter::repeat(b'1')));
+        let answers: Vec<(MessageId, bool)> =
+            named.map(|(id, digit)| (id, digit != b'0')).collect();
+
+        let running = log.jobs.front_mut().and_then(|job| match &mut job.purpose {
+            Purpose::CatchUp(catch_up) if catch_up.queue == *queue => Some(catch_up),
+            _ => None,
+        });
+        let Some(catch_up) = running else {
+            let lacking: Vec<_> =
+                answers.into_iter().filter(|(_, has)| !has).map(|(id, _)| id).collect();
+            if lacking.is_empty() {
+                return subscriber.probe.end(now.plus(PROBE_INTERVAL));
+            }
+            return log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(CatchUp {
+                queue: queue.clone(),
+                unseen: lacking.clone(),
+                lacking,
+                candidates: Vec::new(),
+                present: None,
+                reopened: 0,
+                is_asking: false,
+                has_asked_for_marks: false,
+            }))));
+        };
+
+        catch_up.is_asking = false;
+        let mut candidates = std::mem::take(&mut catch_up.candidates).into_iter();
+        for (id, has) in answers {
+            match (candidates.next(), has) {
+                (Some(_), true) => catch_up.present = Some(id),
+                (Some((key, handled)), false) => {
+                    catch_up.reopened += 1;
+                    catch_up
+                        .lacking
+                        .extend(subscriber.position.heads().contains(&id).then_some(id));
+                    let again = Progress { state: State::Again, note: String::new(), ..handled };
+                    log.changes.set(&key, queue.clone(), Some(again));
+                }
+                (None, false) => catch_up.lacking.push(id),
+                (None, true) => {}
+            }
+        }
+    }
+
+    /// Ends a catch-up whose messages wait in the database again.
+    pub(super) fn caught_up(
+        &mut self,
+        log: &mut Log,
+        done: CatchUp,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) {
+        let CatchUp { queue, lacking, unseen, present, reopened, .. } = done;
+        // The newer messages must come after them.
+        self.withdraw_waiting(log, &queue, |_| true, out);
+
+        let subscriber = self.subscriber(log, &queue);
+        subscriber.loading.leave_out(1);
+        subscriber.loading.left_out += reopened;
+        let lost = subscriber.position.caught_up(&lacking, present, !unseen.is_empty(), cx.wall);
+        out.lost.extend(lost.map(|lost| (queue, lost)));
+        subscriber.has_new_position = true;
+        // The inbox may have gone back again meanwhile.
+        subscriber.probe.request();
+        subscriber.probe.end(cx.now);
+        log.write_within(RESULT_DELAY);
+    }
+}

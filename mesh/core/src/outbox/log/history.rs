@@ -1,0 +1,156 @@
+//! The subscriptions that a log has seen. They tell a message that has lost its subscriber from one that never had any.
+//!
+//! Each change of the subscriptions begins a *generation*. A group *succeeds* another for a subject if it has begun to take
+//! the subject since the other one stopped.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::{Subject, SubjectPattern};
+use wattle_contracts::message::Group;
+
+/// Maximum number of remembered subscriptions that have ended. The one that ended first is forgotten.
+const MAX_ENDED: usize = 1024;
+
+/// The present and former subscriptions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct History {
+    generation: u64,
+    entries: Vec<Entry>,
+}
+
+/// One pattern of one group.
+#[derive(Debug, Serialize, Deserialize)]
+struct Entry {
+    group: Group,
+    pattern: SubjectPattern,
+    since: u64,
+    /// The first generation without it.
+    until: Option<u64>,
+    /// Its previous `since` and `until`, if it has come back.
+    before: Option<(u64, u64)>,
+}
+
+impl Entry {
+    fn was_current(&self, generation: u64) -> bool {
+        (self.since..self.until.unwrap_or(u64::MAX)).contains(&generation)
+            || self.before.is_some_and(|(since, until)| (since..until).contains(&generation))
+    }
+}
+
+impl History {
+    /// Records the present subscriptions, and returns whether they have changed.
+    pub(super) fn update(&mut self, mut now: BTreeSet<(&Group, &SubjectPattern)>) -> bool {
+        let current = self.entries.iter().filter(|entry| entry.until.is_none());
+        if current.map(|entry| (&entry.group, &entry.pattern)).collect::<BTreeSet<_>>() == now {
+            return false;
+        }
+
+        self.generation += 1;
+        for entry in &mut self.entries {
+            let count = now.len();
+            now.retain(|(group, pattern)| (*group, *pattern) != (&entry.group, &entry.pattern));
+            match (entry.until, now.len() < count) {
+                (None, false) => entry.until = Some(self.generation),
+                (Some(until), true) => {
+                    entry.before = Some((entry.since, until));
+                    entry.since = self.generation;
+                    entry.until = None;
+                }
+                _ => {}
+            }
+        }
+        self.entries.extend(now.into_iter().map(|(group, pattern)| Entry {
+            group: group.clone(),
+            pattern: pattern.clone(),
+            since: self.generation,
+            until: None,
+            before: None,
+        }));
+
+        self.entries.sort_by_key(|entry| entry.until.unwrap_or(u64::MAX));
+        let ended = self.entries.partition_point(|entry| entry.until.is_some());
+        self.entries.drain(..ended.saturating_sub(MAX_ENDED));
+        true
+    }
+
+    /// Forgets the former subscriptions of `group`, so that no new message waits for it. Returns whether it had any.
+    pub(super) fn forget(&mut self, group: &Group) -> bool {
+        let count = self.entries.len();
+        self.entries.retain(|entry| entry.until.is_none() || entry.group != *group);
+        self.entries.len() < count
+    }
+
+    /// The groups that have stopped taking `subject`, and have no successor.
+    pub(super) fn bereft(&self, subject: &Subject) -> BTreeSet<&Group> {
+        let ended = self.entries.iter().filter(|entry| entry.until.is_some());
+        let ended = ended.filter(|entry| entry.pattern.matches(subject));
+        let mut groups: BTreeSet<&Group> = ended.map(|entry| &entry.group).collect();
+        groups.retain(|group| {
+            let mut others = self.entries.iter().map(|entry| &entry.group);
+            self.stopped(group, subject).is_some()
+                && !others.any(|other| self.succeeds(other, group, subject))
+        });
+        groups
+    }
+
+    /// Whether `later` succeeds `former` for `subject`.
+    pub(super) fn succeeds(&self, later: &Group, former: &Group, subject: &Subject) -> bool {
+        self.stopped(former, subject).is_some_and(|stopped| {
+            // A node that starts may lack the records of both groups for a moment.
+            let was_beside = |entry: &Entry| entry.was_current(stopped.saturating_sub(1));
+            self.of(later, subject).any(|entry| entry.since >= stopped)
+                && !self.of(later, subject).any(was_beside)
+        })
+    }
+
+    /// The generation since which `group` no longer takes `subject`.
+    fn stopped(&self, group: &Group, subject: &Subject) -> Option<u64> {
+        let ends = self.of(group, subject).map(|entry| entry.until.unwrap_or(u64::MAX));
+        ends.max().filter(|until| *until != u64::MAX)
+    }
+
+    fn of<'a>(&'a self, group: &'a Group, subject: &'a Subject) -> impl Iterator<Item = &'a Entry> {
+        self.entries.iter().filter(|entry| entry.group == *group && entry.pattern.matches(subject))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The history of `steps`, each a list of `GROUP:PATTERN`.
+    fn history(steps: &[&str]) -> History {
+        let mut history = History::default();
+        for step in steps {
+            let pairs = step.split_whitespace().map(|pair| pair.split_once(':').unwrap());
+            let all: Vec<(Group, SubjectPattern)> =
+                pairs.map(|(group, it)| (group.parse().unwrap(), it.parse().unwrap())).collect();
+            assert!(history.update(all.iter().map(|(group, it)| (group, it)).collect()));
+            assert!(!history.update(all.iter().map(|(group, it)| (group, it)).collect()));
+        }
+        history
+    }
+
+    #[test]
+    fn a_subject_waits_for_its_last_group_until_that_returns_or_has_a_successor() {
+        let subject = "sales.north".parse().unwrap();
+        let [a, b] = ["a", "b"].map(|name| name.parse::<Group>().unwrap());
+        for (steps, bereft, b_succeeds_a) in [
+            (&["a:stock", "b:stock"][..], vec![], false),
+            (&["a:sales.>", "a:sale.>"], vec![&a], false),
+            (&["a:sales.>", "a:sale.>", "a:sales.*"], vec![], false),
+            (&["a:sales.>", "b:sales.>"], vec![], true),
+            (&["a:sales.>", "", "b:>"], vec![], true),
+            (&["a:sales.>", "b:sales.>", "b:sale.>"], vec![&b], true),
+            (&["b:sales.>", "a:sales.>", "b:sales.>"], vec![], true),
+            (&["a:sales.> b:sales.>", "b:sales.>"], vec![&a], false),
+            (&["a:sales.> b:sales.>", "", "b:sales.>"], vec![&a], false),
+        ] {
+            let history = history(steps);
+            assert_eq!(Vec::from_iter(history.bereft(&subject)), bereft, "{steps:?}");
+            assert_eq!(history.succeeds(&b, &a, &subject), b_succeeds_a, "{steps:?}");
+        }
+    }
+}

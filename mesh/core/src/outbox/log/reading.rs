@@ -1,0 +1,752 @@
+//! Reads the unhandled rows of a log, chooses their queues, and gives them places there.
+//!
+//! A queue holds only the beginning of a long backlog. The other rows are *left out*, and read again when it has drained. So
+//! memory stays flat, and a subscriber that is away holds up no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use wattle_contracts::id::{CellName, ComponentId, LocalName, Subject};
+use wattle_contracts::message::{Address, Group, MAX_BODY, Stamp};
+use wattle_contracts::record::ProviderKind;
+
+use super::jobs::may_inherit;
+use super::links::{Link, LinkDetails};
+use super::store::{Part, Progress, Request, Row, Scan, State};
+use super::{
+    Log, LogContext, LogOutput, PAGE, RECIPIENT_DELAY, RESULT_DELAY, RETRY_DELAY, bereft_queue,
+    lacks_subscription, unclaimed_queue, versions,
+};
+use crate::outbox::carried::is_parked_across_gap;
+use crate::outbox::transactional::WRITER_DIGITS;
+use crate::outbox::{
+    MessageOrigin, Outbox, OutboxTime, PublishedFrom, PublishedThrough, QueueKey, SitePublishError,
+};
+use crate::time::Time;
+
+/// Number of messages that a queue holds in memory while none of its subjects fails.
+const HELD_AHEAD: usize = 10_000;
+
+/// Interval at which skipped rows are read again.
+const SKIPPED_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A message that is also stored on the node's disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopiedMessage {
+    /// Its sequence in the outbox.
+    pub sequence: u64,
+    /// Its subject.
+    pub subject: Subject,
+    /// Its stamped body.
+    pub body: Vec<u8>,
+    /// The time from which its age counts.
+    pub taken: OutboxTime,
+    /// Its provider, with its stable id.
+    pub through: Option<PublishedThrough>,
+    /// Its queues.
+    pub groups: BTreeSet<Group>,
+}
+
+/// A row that can't be delivered. It stays in its table.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SkippedRow {
+    /// The manifest does not allow it.
+    #[error(
+        "the row at position {0} of `wattle_outbox` is skipped: it is malformed, or no messaging \
+         provider with this outbox allows its subject. Declare the provider again, or delete the row"
+    )]
+    NotAllowed(i64),
+    /// It would miss a site.
+    #[error("the row at position {0} of `wattle_outbox` is skipped: {1}")]
+    Site(i64, SitePublishError),
+}
+
+/// The progress of a log's reads.
+#[derive(Debug, Default)]
+pub(super) struct Reading {
+    /// The position of the last row that was read.
+    pub(super) cursor: i64,
+    /// Whether there may be rows after the cursor.
+    pub(super) has_news: bool,
+    /// Whether the rows after the cursor have committed since this node began to serve.
+    has_caught_up: bool,
+    /// The position after which all rows are to be read again.
+    wanted: Option<i64>,
+    /// The position that a second reading has reached, and whether it is for all queues.
+    again: Option<(i64, bool)>,
+    /// Whether the changes are written that the second reading must see.
+    is_prepared: bool,
+    /// The position of the first skipped row, and the time at which it is read again.
+    skipped: Option<(i64, Time)>,
+}
+
+/// The rows that one queue lacks.
+#[derive(Debug, Default)]
+pub(super) struct Loading {
+    /// Some of its rows after this position are left out.
+    resume: Option<i64>,
+    /// Their number.
+    pub(super) left_out: usize,
+    /// Whether the second reading takes them.
+    is_refilling: bool,
+    /// The time before which that is not tried, since the node's disk had no room.
+    not_before: Option<Time>,
+    /// The most messages that the queue may hold in memory.
+    limit: usize,
+    /// Whether its messages need copies, once that is decided.
+    needs_copies: Option<bool>,
+    /// Whether it may hold messages without copies.
+    pub(super) has_uncopied: bool,
+    /// One of its messages, if they have lost their subscriber.
+    sample: Option<(PublishedFrom, Subject)>,
+}
+
+/// A row that the manifest allows.
+pub(super) struct Checked {
+    pub(super) from: PublishedFrom,
+    pub(super) subject: Subject,
+    provider: ComponentId,
+}
+
+/// The queues that can share one message in the outbox have the same of this.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Kind {
+    is_copied: bool,
+    is_first: bool,
+    formerly: Vec<Group>,
+    since: u64,
+}
+
+impl Reading {
+    /// Reads all rows again, since they may have changed.
+    pub(super) fn start_again(&mut self) {
+        self.has_caught_up = false;
+        self.read_again_after(0);
+    }
+
+    pub(super) fn read_again_after(&mut self, position: i64) {
+        self.wanted = Some(self.wanted.map_or(position, |before| before.min(position)));
+    }
+
+    pub(super) fn due(&self) -> Option<Time> {
+        self.skipped.map(|(_, at)| at)
+    }
+
+    fn skip(&mut self, position: i64, why: SkippedRow, now: Time, out: &mut LogOutput) {
+        if self.skipped.is_none() {
+            self.skipped = Some((position, now.plus(SKIPPED_INTERVAL)));
+            out.skipped = Some(why);
+        }
+    }
+}
+
+impl Loading {
+    pub(super) fn due(&self) -> Option<Time> {
+        self.not_before.filter(|_| self.resume.is_some())
+    }
+
+    /// Leaves out the row at `position`, and so all later ones, which must not overtake it.
+    pub(super) fn leave_out(&mut self, position: i64) {
+        let before = position.saturating_sub(1);
+        self.resume = Some(self.resume.map_or(before, |resume| resume.min(before)));
+        self.is_refilling = false;
+    }
+
+    fn takes_rows(&self) -> bool {
+        self.resume.is_none() || self.is_refilling
+    }
+}
+
+impl Log {
+    /// Decodes and checks a row, which the app may have written by itself.
+    pub(super) fn check(&self, row: &Row, cx: LogContext<'_>) -> Option<Checked> {
+        let ComponentId { app, name: store } = &self.name.store;
+        let name: LocalName = row.provider.parse().ok()?;
+        let subject: Subject = row.subject.parse().ok()?;
+        let mut specs = versions(cx.desired, app).filter_map(|app| app.providers.get(&name));
+        let spec = specs.find(|spec| {
+            spec.outbox.as_ref() == Some(store)
+                && row.size <= MAX_BODY as u64
+                && match &spec.kind {
+                    ProviderKind::Messaging { subjects } => {
+                        subjects.iter().any(|pattern| pattern.matches(&subject))
+                    }
+                    kind => kind.is_broker(),
+                }
+        })?;
+
+        let provider = ComponentId::new(app.clone(), name);
+        let origin = if spec.kind.is_broker() {
+            MessageOrigin::Component(provider.clone())
+        } else {
+            MessageOrigin::Mesh
+        };
+        let (site, to) = match row.site.as_str() {
+            "" => (None, None),
+            text if text.starts_with(Address::PREFIX) => (None, Some(text.parse().ok()?)),
+            text => (Some(text.parse().ok()?), None),
+        };
+        let limits = cx.routes.router().subscriptions.limits(&provider).unwrap_or(spec.queue);
+        let through = PublishedThrough { provider: provider.clone(), limits, relayed: None };
+        let from = PublishedFrom { origin, site, to, through: Some(through) };
+        Some(Checked { from, subject, provider })
+    }
+
+    /// The progress of a message that begins to wait now.
+    pub(super) fn progress(&self, state: State, row: &Row, cx: LogContext<'_>) -> Progress {
+        Progress {
+            state,
+            attempts: 0,
+            note: String::new(),
+            since: self.clock(cx.time),
+            seen: row.seen().unwrap_or(cx.wall),
+        }
+    }
+
+    /// Changes the progress of `row` in `queue`.
+    pub(super) fn record(&mut self, row: &mut Row, queue: &Group, progress: Option<Progress>) {
+        let is_waiting = progress.as_ref().is_some_and(|one| one.state == State::Waiting);
+        self.write_within(if is_waiting { RECIPIENT_DELAY } else { RESULT_DELAY });
+        match &progress {
+            Some(progress) => row.progress.insert(queue.clone(), progress.clone()),
+            None => row.progress.remove(queue),
+        };
+        self.changes.set(&row.key, queue.clone(), progress);
+    }
+
+    /// Hands a message that waits in `from` to the queues `to`.
+    pub(super) fn hand_over(
+        &mut self,
+        row: &mut Row,
+        from: &Group,
+        to: &[&Group],
+        cx: LogContext<'_>,
+    ) {
+        let Some(before) = row.progress.get(from).cloned() else { return };
+        let mut formerly = formerly(&before);
+        if !lacks_subscription(from) {
+            formerly.push(from.clone());
+        }
+        for queue in to {
+            if !row.progress.contains_key(queue) {
+                let others = formerly.iter().filter(|group| group != queue);
+                let note = others.map(ToString::to_string).collect::<Vec<_>>().join(" ");
+                let state =
+                    if before.state == State::Waiting { State::Waiting } else { State::Again };
+                self.record(row, queue, Some(Progress { note, ..self.progress(state, row, cx) }));
+            }
+        }
+        self.record(row, from, None);
+    }
+}
+
+/// The groups for which a message has waited before.
+fn formerly(progress: &Progress) -> Vec<Group> {
+    let names = progress.note.split(' ').filter(|_| progress.state != State::Parked);
+    names.filter_map(|name| name.parse().ok()).collect()
+}
+
+impl Checked {
+    /// The queues that get the message now.
+    pub(super) fn recipients(
+        &self,
+        cx: LogContext<'_>,
+    ) -> Result<BTreeSet<Group>, SitePublishError> {
+        match cx.routes.recipients(&self.from, &self.subject) {
+            Err(SitePublishError::NoSubscriber { .. }) => Ok(BTreeSet::new()),
+            other => other,
+        }
+    }
+}
+
+impl Outbox {
+    /// The next read of unhandled rows, if one is due.
+    pub(super) fn next_read(&mut self, log: &mut Log, cx: LogContext<'_>) -> Option<Request> {
+        if let Some((position, _)) = log.reading.skipped.take_if(|(_, at)| *at <= cx.now) {
+            log.reading.read_again_after(position.saturating_sub(1));
+        }
+        if log.reading.again.is_none() || log.reading.wanted.is_some() {
+            self.plan_second_reading(log, cx.now);
+        }
+
+        let after = match log.reading.again {
+            Some((after, _)) => {
+                // A copy for some of a row's queues is safe only once the database lists all of them.
+                if !std::mem::replace(&mut log.reading.is_prepared, true)
+                    && let Some(write) = log.take_write(cx)
+                {
+                    return Some(write);
+                }
+                after
+            }
+            None => std::mem::take(&mut log.reading.has_news).then_some(log.reading.cursor)?,
+        };
+        Some(Request::Scan(Scan { part: Part::Unhandled, after, limit: log.page }))
+    }
+
+    /// Begins to read rows again: for the queues that have room for those that they lack, or for all.
+    fn plan_second_reading(&self, log: &mut Log, now: Time) {
+        let wanted = log.reading.wanted.take();
+        let mut first = wanted;
+        for (queue, subscriber) in &mut log.subscribers {
+            let loading = &mut subscriber.loading;
+            let has_room =
+                || loading.needs_copies == Some(true) || self.has_room(queue, loading, 2);
+            if let Some(resume) = loading.resume
+                && loading.not_before.is_none_or(|at| at <= now)
+                && has_room()
+            {
+                loading.is_refilling = true;
+                loading.not_before = None;
+                first = Some(first.map_or(resume, |first| first.min(resume)));
+            }
+        }
+
+        let Some(first) = first else { return };
+        let (reached, was_for_all) = log.reading.again.unwrap_or((first, false));
+        let after = first.min(reached).min(log.reading.cursor);
+        log.reading.again = Some((after, was_for_all || wanted.is_some()));
+        log.reading.is_prepared = false;
+    }
+
+    /// Whether `queue` holds less than the `part`th of what it may. Behind a failing subject, it looks further for others.
+    fn has_room(&self, queue: &Group, loading: &Loading, part: usize) -> bool {
+        self.queues.get(&QueueKey::own(queue.clone())).is_none_or(|queue| {
+            let limit =
+                if queue.is_failing() { loading.limit } else { loading.limit.min(HELD_AHEAD) };
+            queue.len() < limit.max(1).div_ceil(part)
+        })
+    }
+
+    /// Handles a page of rows.
+    pub(super) fn scanned(
+        &mut self,
+        log: &mut Log,
+        scan: &Scan,
+        mut rows: Vec<Result<Row, i64>>,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) {
+        let is_last = rows.len() < scan.limit;
+        let position =
+            |row: &Result<Row, i64>| row.as_ref().map_or_else(|at| *at, |it| it.key.position);
+        let last = rows.last().map_or(scan.after, position);
+        if is_last {
+            log.page = PAGE;
+        }
+        if scan.part != Part::Unhandled {
+            rows.iter_mut().flatten().for_each(|row| log.changes.apply_to(row));
+            return self.visit(log, rows.into_iter().flatten(), (last, is_last), cx, out);
+        }
+
+        // The older rows go first, if the change gives them a subscriber.
+        if log.follow_subscriptions(cx) {
+            return;
+        }
+        for row in rows {
+            let position = position(&row);
+            let taken = row.map_err(SkippedRow::NotAllowed);
+            if let Err(why) = taken.and_then(|row| self.take_row(log, row, cx, out)) {
+                log.reading.skip(position, why, cx.now, out);
+            }
+        }
+
+        let is_second = log.reading.again.is_some();
+        // A second reading that reaches the end has seen the last row, which is lower after a restore.
+        log.reading.cursor = if is_second && is_last { last } else { log.reading.cursor.max(last) };
+        log.reading.has_caught_up |= is_last;
+        log.reading.has_news |= !is_last;
+        let mut loadings = log.subscribers.values_mut().map(|subscriber| &mut subscriber.loading);
+        log.reading.again = match log.reading.again {
+            Some(_) if is_last => {
+                for loading in loadings.filter(|loading| loading.is_refilling) {
+                    loading.resume = None;
+                    loading.left_out = 0;
+                    loading.is_refilling = false;
+                }
+                None
+            }
+            Some((_, is_for_all)) if is_for_all || loadings.any(|loading| loading.is_refilling) => {
+                Some((last, is_for_all))
+            }
+            _ => None,
+        };
+    }
+
+    fn take_row(
+        &mut self,
+        log: &mut Log,
+        mut row: Row,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> Result<(), SkippedRow> {
+        let position = row.key.position;
+        let checked = log.check(&row, cx).ok_or(SkippedRow::NotAllowed(position))?;
+        let is_recorded = !row.progress.is_empty();
+        log.changes.apply_to(&mut row);
+
+        let is_new = row.progress.is_empty();
+        let was_copied = self.link_copies(log, &mut row, &checked, cx, out);
+        if is_new {
+            let routed = self.route(log, &mut row, &checked, was_copied, cx);
+            routed.map_err(|why| SkippedRow::Site(position, why))?;
+        } else {
+            self.reroute(log, &mut row, &checked, cx, out);
+        }
+
+        let is_unsent = is_new && log.reading.has_caught_up && position > log.reading.cursor;
+        let sorted = self.sort_queues(log, &row, &checked, is_recorded, cx);
+        out.published +=
+            u64::from(is_new && !was_copied && sorted.keys().all(|kind| !kind.is_copied));
+        for (kind, queues) in sorted {
+            self.place(log, (&row, &checked), (kind, is_unsent), queues, cx, out);
+        }
+        Ok(())
+    }
+
+    /// Chooses the queues of a new row. If it `was_copied`, the groups that its copy lacks have handled it.
+    fn route(
+        &mut self,
+        log: &mut Log,
+        row: &mut Row,
+        checked: &Checked,
+        was_copied: bool,
+        cx: LogContext<'_>,
+    ) -> Result<(), SitePublishError> {
+        let Checked { from, subject, provider } = checked;
+        let subscriptions = cx.routes.router().subscriptions;
+        let mut queues = checked.recipients(cx)?;
+        if from.origin == MessageOrigin::Mesh && !was_copied {
+            // A group that was removed beside others was removed on purpose. One that is still there may have a typing error.
+            let waits = |group: &&Group| {
+                (queues.is_empty() || subscriptions.component(group).is_some())
+                    && !queues.iter().any(|queue| group.includes(queue))
+            };
+            let bereft: Vec<Group> =
+                log.history.bereft(subject).into_iter().filter(waits).map(bereft_queue).collect();
+            queues.extend(bereft);
+        }
+
+        let state = if was_copied { State::Handled } else { State::Waiting };
+        for queue in queues {
+            if !row.progress.contains_key(&queue) {
+                log.record(row, &queue, Some(log.progress(state, row, cx)));
+            }
+        }
+        if row.progress.is_empty() {
+            // A site without an instance of the subscriber gets no messages from before it has one.
+            let is_subscribed = !subscriptions.recipients(&from.origin, subject).is_empty();
+            let state = if is_subscribed { State::Dropped } else { State::Unclaimed };
+            let queue = unclaimed_queue(provider);
+            if !is_subscribed {
+                self.subscriber(log, &queue);
+            }
+            log.record(row, &queue, Some(log.progress(state, row, cx)));
+        }
+        Ok(())
+    }
+
+    /// Moves a row that has lost a subscriber to that group, if it has returned, or else to its successors.
+    fn reroute(
+        &mut self,
+        log: &mut Log,
+        row: &mut Row,
+        checked: &Checked,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) {
+        let (subscriptions, subject) = (cx.routes.router().subscriptions, &checked.subject);
+        let open = row.progress.iter().filter(|(_, progress)| progress.state.is_open());
+        let mut bereft: Vec<Group> = open.map(|(queue, _)| queue.clone()).collect();
+        bereft.retain(|queue| lacks_subscription(queue) || !subscriptions.takes(queue, subject));
+        if bereft.is_empty() {
+            return;
+        }
+
+        let recipients = checked.recipients(cx).unwrap_or_default();
+        for queue in bereft {
+            let group = queue.declared();
+            let mut to: Vec<&Group> = recipients.iter().filter(|it| group.includes(it)).collect();
+            if to.is_empty() {
+                let succeeds = |later: &&Group| {
+                    may_inherit(later, &queue)
+                        && log.history.succeeds(&later.declared(), &group, subject)
+                };
+                to = recipients.iter().filter(succeeds).collect();
+            } else if !lacks_subscription(&queue) {
+                // Its nodes still run a version that subscribes.
+                continue;
+            }
+            if !to.is_empty() {
+                self.withdraw_row(log, &row.key, &queue, out);
+                log.hand_over(row, &queue, &to, cx);
+            }
+        }
+    }
+
+    /// Finds the open queues of a row that lack it and have room, and leaves it out of the others.
+    fn sort_queues(
+        &mut self,
+        log: &mut Log,
+        row: &Row,
+        checked: &Checked,
+        is_recorded: bool,
+        cx: LogContext<'_>,
+    ) -> BTreeMap<Kind, Vec<Group>> {
+        let limit = checked.from.through.as_ref().and_then(|through| through.limits.max_messages);
+        let limit = limit.map_or(self.config.max_messages, |most| most as usize);
+        let position = row.key.position;
+        let is_counted = position <= log.reading.cursor;
+
+        let (mut taking, mut is_whole) = (Vec::new(), true);
+        for (queue, progress) in row.progress.iter().filter(|(_, one)| one.state.is_open()) {
+            if self.holds_row(log.id, &row.key, queue) {
+                is_whole = false;
+                continue;
+            }
+            let loading = &mut self.subscriber(log, queue).loading;
+            loading.limit = limit;
+            if lacks_subscription(queue) {
+                loading.sample = Some((checked.from.clone(), checked.subject.clone()));
+            }
+            let needs_copy = *loading.needs_copies.get_or_insert_with(|| needs_copies(queue, cx));
+            let is_parked = is_parked_here(progress);
+            if is_parked
+                || (loading.takes_rows() && (needs_copy || self.has_room(queue, loading, 1)))
+            {
+                is_whole &= !is_parked && !lacks_subscription(queue);
+                taking.push((queue, progress, needs_copy && !is_parked));
+            } else {
+                is_whole = false;
+                loading.leave_out(position);
+                loading.left_out += usize::from(!is_counted);
+            }
+        }
+
+        // Without recorded recipients, the next reader takes the queues that a copy lacks for handled.
+        let copies_all =
+            !is_recorded && is_whole && taking.iter().any(|(.., needs_copy)| *needs_copy);
+        let mut sorted: BTreeMap<Kind, Vec<Group>> = BTreeMap::new();
+        for (queue, progress, needs_copy) in taking {
+            if needs_copy && !is_recorded && !copies_all {
+                let loading = &mut self.subscriber(log, queue).loading;
+                loading.leave_out(position);
+                loading.left_out += usize::from(!is_counted);
+                continue;
+            }
+            let is_copied = needs_copy || copies_all;
+            // An app that writes rows by itself may use an id again.
+            let writer = &row.key.writer.name;
+            let is_of_node = writer.len() == WRITER_DIGITS
+                && writer.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let kind = Kind {
+                is_copied,
+                is_first: progress.state == State::Waiting && is_of_node && !is_copied,
+                formerly: formerly(progress),
+                since: if copies_all { 0 } else { progress.since },
+            };
+            sorted.entry(kind).or_default().push(queue.clone());
+        }
+        sorted
+    }
+
+    /// Gives a row one place in `queues`.
+    fn place(
+        &mut self,
+        log: &mut Log,
+        (row, checked): (&Row, &Checked),
+        (kind, is_unsent): (Kind, bool),
+        queues: Vec<Group>,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) {
+        let Some(first) = queues.first().and_then(|queue| row.progress.get(queue)) else { return };
+        let age = log.clock(cx.time).saturating_sub(first.since);
+        let taken = OutboxTime(cx.time.0.saturating_sub(age));
+        let groups: BTreeSet<Group> = queues.iter().cloned().collect();
+        let link = link_of(log, row, checked, first, cx);
+        let mut link =
+            Link { is_copied: kind.is_copied, is_first: kind.is_first, is_unsent, ..link };
+        if !kind.formerly.is_empty() {
+            link.details.get_or_insert_default().formerly = kind.formerly;
+        }
+
+        let (subject, through) = (&checked.subject, checked.from.through.as_ref());
+        let sequence = if kind.is_copied {
+            self.copy(&link.stamp(), (row, checked), taken, groups, out)
+        } else {
+            let account = self.space.carried_account(through);
+            Some(self.accept(taken, account, subject, row.body.len(), groups))
+        };
+
+        let is_counted = row.key.position <= log.reading.cursor;
+        for queue in &queues {
+            let loading = &mut self.subscriber(log, queue).loading;
+            if sequence.is_none() {
+                loading.leave_out(row.key.position);
+                loading.left_out += usize::from(!is_counted);
+                loading.not_before = Some(cx.now.plus(RETRY_DELAY));
+            } else if loading.is_refilling {
+                loading.resume = Some(row.key.position);
+                loading.left_out = loading.left_out.saturating_sub(is_counted.into());
+            }
+            loading.has_uncopied |= !kind.is_copied;
+        }
+        let Some(sequence) = sequence else { return };
+
+        log.deadlines.extend(link.stamp().deadline.map(|deadline| (deadline, sequence)));
+        self.logs.links.insert(sequence, link, (!kind.is_copied).then_some(&row.body));
+        if !kind.is_copied {
+            self.written(sequence, true);
+        }
+        for (group, progress) in queues.into_iter().filter_map(|it| row.progress.get_key_value(&it))
+        {
+            let Some(queue) = self.queues.get_mut(&QueueKey::own(group.clone())) else { continue };
+            if is_parked_here(progress) {
+                queue.forget(sequence, self.next);
+                queue.park(sequence, subject.clone(), progress.note.clone());
+            } else {
+                // It may have been in flight when this node stopped.
+                let doubt = if log.reading.has_caught_up { 0 } else { self.config.window };
+                queue.resume(sequence, progress.attempts, doubt);
+            }
+        }
+    }
+
+    /// Accepts a copy, if the node's disk has room for it.
+    fn copy(
+        &mut self,
+        stamp: &Stamp,
+        (row, checked): (&Row, &Checked),
+        taken: OutboxTime,
+        groups: BTreeSet<Group>,
+        out: &mut LogOutput,
+    ) -> Option<u64> {
+        let through = checked.from.through.clone();
+        let through =
+            through.map(|through| PublishedThrough { relayed: Some(stamp.id), ..through });
+        let (subject, body) = (checked.subject.clone(), stamp.wrap(&row.body));
+        let sequence = self.publish(taken, &subject, body.len(), &groups, through.as_ref()).ok()?;
+        out.copies.push(CopiedMessage { sequence, subject, body, taken, through, groups });
+        Some(sequence)
+    }
+
+    /// Links the copies of a row that an earlier run has left on the node's disk. Returns whether it has had any.
+    fn link_copies(
+        &mut self,
+        log: &mut Log,
+        row: &mut Row,
+        checked: &Checked,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> bool {
+        let id = row.key.id();
+        let was_copied = self.copies.contains(id);
+        let is_new = row.progress.is_empty();
+        self.copies.forget(id);
+        for sequence in self.copies.sequences_of(id) {
+            if self.logs.links.get(sequence).is_some() {
+                continue;
+            }
+            let waiting = log.progress(State::Waiting, row, cx);
+            let link = Link { is_copied: true, ..link_of(log, row, checked, &waiting, cx) };
+            log.deadlines.extend(link.stamp().deadline.map(|deadline| (deadline, sequence)));
+            self.logs.links.insert(sequence, link, None);
+
+            for (queue, parked) in self.holders_of(sequence) {
+                self.subscriber(log, &queue);
+                let known = row.progress.get(&queue).map(|progress| progress.state.is_open());
+                if is_new {
+                    let progress = match parked {
+                        Some(note) => Progress { state: State::Parked, note, ..waiting.clone() },
+                        None => waiting.clone(),
+                    };
+                    log.record(row, &queue, Some(progress));
+                } else if known != Some(true) {
+                    // Another leader has settled it meanwhile, or handed it over.
+                    self.withdraw(sequence, &queue, out);
+                }
+            }
+        }
+        was_copied
+    }
+
+    /// Follows the queues that have begun to need copies, and those whose group may have returned.
+    pub(super) fn review_loading(
+        &mut self,
+        log: &mut Log,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) {
+        let mut uncopied = Vec::new();
+        log.backlog = (0, 0);
+        for (queue, subscriber) in &mut log.subscribers {
+            let loading = &mut subscriber.loading;
+            let held = self.queues.get(&QueueKey::own(queue.clone()));
+            let (count, bytes) = held.map_or((0, 0), |held| (held.len(), held.bytes()));
+            let count = (count + loading.left_out) as u64;
+            log.backlog = (log.backlog.0.max(count), log.backlog.1.max(bytes));
+
+            loading.needs_copies = (count > 0).then(|| needs_copies(queue, cx));
+            if count > 0 && loading.has_uncopied && is_carried(queue, cx) {
+                loading.has_uncopied = false;
+                uncopied.push(queue.clone());
+            }
+
+            // A site that rolls back subscribes again without any change of the declaration.
+            if let Some((from, subject)) = loading.sample.as_ref().filter(|_| count > 0) {
+                let recipients = cx.routes.recipients(from, subject).unwrap_or_default();
+                if recipients.iter().any(|recipient| queue.declared().includes(recipient)) {
+                    loading.sample = None;
+                    log.reading.read_again_after(0);
+                }
+            }
+        }
+        for queue in uncopied {
+            self.withdraw_waiting(log, &queue, |link| !link.is_copied, out);
+        }
+    }
+}
+
+/// Whether a message waits for an operator at this log. Only the node that has packed it can follow it across an air gap.
+fn is_parked_here(progress: &Progress) -> bool {
+    progress.state == State::Parked && !is_parked_across_gap(&progress.note)
+}
+
+/// Whether a node of 0.3 or a bundle may be involved in the messages of `queue`.
+fn needs_copies(queue: &Group, cx: LogContext<'_>) -> bool {
+    (!lacks_subscription(queue) && !cx.routes.all_read_envelopes()) || is_carried(queue, cx)
+}
+
+/// Whether a bundle may carry the messages of `queue`.
+fn is_carried(queue: &Group, cx: LogContext<'_>) -> bool {
+    let mut online = cx.routes.router().subscriptions.online_sites().keys();
+    cx.routes.gap(queue).is_some() || online.any(|site| cx.routes.needs_line_of(site, queue))
+}
+
+fn link_of(
+    log: &Log,
+    row: &Row,
+    checked: &Checked,
+    progress: &Progress,
+    cx: LogContext<'_>,
+) -> Link {
+    let site = checked.from.site.as_ref().filter(|site| site.label() == CellName::LABEL);
+    let site = site.filter(|site| !site.contains(cx.desired.labels()));
+    let details = LinkDetails {
+        deadline: checked.from.to.as_ref().and_then(|to| to.deadline),
+        site: site.and_then(|site| site.value().parse().ok()),
+        formerly: Vec::new(),
+    };
+    Link {
+        log: log.id,
+        key: row.key.clone(),
+        floor: row.floor,
+        since: progress.since,
+        seen: progress.seen,
+        is_copied: false,
+        is_first: false,
+        is_unsent: false,
+        details: (details != LinkDetails::default()).then(|| Box::new(details)),
+    }
+}

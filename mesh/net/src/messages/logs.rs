@@ -1,0 +1,192 @@
+//! Drives the logs of the databases that this node serves.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use tokio::sync::watch;
+use wattle_contracts::provider::{SqlError, SqlReply};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::outbox::{
+    CopiedMessage, LogContext, LogId, LogName, LogOutput, LogTask, Order, OrderError, Outbox,
+    Statements, Ticket,
+};
+use wattle_mesh_core::stores::EpochDirectory;
+
+use super::{KeptMessage, Messenger};
+use crate::StoreError;
+use crate::config::WallClock;
+
+/// Interval at which the result of an order is checked.
+const ORDER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The database of a log, and what its node knows.
+pub trait LogHost: Sync {
+    /// Runs statements on the database, and returns the result of each.
+    fn run(&self, statements: Statements) -> BoxFuture<'_, Result<Vec<SqlReply>, SqlError>>;
+    /// The declared apps, and the recorded histories of stores.
+    fn state(&self) -> (Arc<DesiredState>, Arc<EpochDirectory>);
+}
+
+/// The log of one database. Dropping it closes the log.
+#[derive(Debug)]
+pub struct OpenLog {
+    messenger: Messenger,
+    id: LogId,
+    name: LogName,
+}
+
+/// The result of a step of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogStep {
+    /// It has done a task, and may have another.
+    Worked,
+    /// It has no task for this time, unless something changes.
+    Idle(Duration),
+}
+
+/// A failure of a log, or of an order for the logs.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// The database has failed.
+    #[error(transparent)]
+    Database(#[from] SqlError),
+    /// The node's disk has failed.
+    #[error("failed to write to the node's disk: {0}")]
+    Disk(#[from] StoreError),
+    /// The order was refused or interrupted.
+    #[error(transparent)]
+    Order(#[from] OrderError),
+    /// The order is not written yet.
+    #[error(
+        "a database with such messages has not recorded this yet, and the node keeps trying: see its log, and `wattle status`"
+    )]
+    Late,
+}
+
+/// An order whose result is awaited.
+struct Awaited<'a>(&'a Messenger, Ticket);
+
+impl Drop for Awaited<'_> {
+    fn drop(&mut self) {
+        self.0.outbox().0.forget_order(self.1);
+    }
+}
+
+impl Messenger {
+    /// Opens the log of a database that this node serves.
+    pub fn open_log(&self, name: LogName) -> OpenLog {
+        let id = self.outbox().0.open_log(name.clone());
+        OpenLog { messenger: self.clone(), id, name }
+    }
+
+    /// Changes whenever an idle log may have a task again.
+    pub fn watch_logs(&self) -> watch::Receiver<()> {
+        self.inner.logs_changed.subscribe()
+    }
+
+    /// Gives an order to all logs, and returns the number of messages or gaps that it has changed, once that is written.
+    pub async fn order(&self, order: &Order, timeout: Duration) -> Result<usize, LogError> {
+        let awaited = Awaited(self, self.outbox().0.order(order));
+        self.inner.logs_changed.send_replace(());
+        let result = async {
+            loop {
+                let result = self.outbox().0.order_result(awaited.1);
+                match result {
+                    Some(result) => return Ok(result?),
+                    None => tokio::time::sleep(ORDER_CHECK_INTERVAL).await,
+                }
+            }
+        };
+        tokio::time::timeout(timeout, result).await.unwrap_or(Err(LogError::Late))
+    }
+}
+
+impl OpenLog {
+    /// Reports that a transaction may have committed.
+    pub fn committed(&self) {
+        self.messenger.outbox().0.log_committed(self.id);
+    }
+
+    /// Reports that another node may have served the database in between.
+    pub fn reload(&self) {
+        self.messenger.outbox().0.reload_log(self.id);
+    }
+
+    /// Does the next task. After an error, the log pauses by itself.
+    pub async fn step(&self, host: &dyn LogHost) -> Result<LogStep, LogError> {
+        let mut out = LogOutput::default();
+        let (task, pause) = self.with_context(host, |outbox, cx| {
+            let task = outbox.next_log_task(self.id, cx, &mut out);
+            let pause = task.is_none().then(|| outbox.log_wake_at(self.id, cx).since(cx.now));
+            (task, pause.unwrap_or_default())
+        });
+        self.perform(out).await?;
+
+        match task {
+            None => return Ok(LogStep::Idle(pause)),
+            Some(LogTask::Reserve(below)) => {
+                self.messenger.inner.store.reserve(below).await?;
+                self.messenger.outbox().0.reserved(below);
+            }
+            Some(LogTask::Run(statements)) => {
+                let (result, mut out) = (host.run(statements).await, LogOutput::default());
+                let done = self.with_context(host, |outbox, cx| {
+                    outbox.log_task_done(self.id, result, cx, &mut out)
+                });
+                let performed = self.perform(out).await;
+                self.messenger.inner.wake.notify_one();
+                done?;
+                performed?;
+            }
+        }
+        Ok(LogStep::Worked)
+    }
+
+    fn with_context<T>(
+        &self,
+        host: &dyn LogHost,
+        work: impl FnOnce(&mut Outbox, LogContext<'_>) -> T,
+    ) -> T {
+        let (desired, epochs) = host.state();
+        let cx = LogContext {
+            now: self.messenger.now(),
+            time: self.messenger.time(),
+            wall: WallClock::default().now(),
+            desired: &desired,
+            epochs: &epochs,
+            routes: &self.messenger.reach(),
+        };
+        work(&mut self.messenger.outbox().0, cx)
+    }
+
+    async fn perform(
+        &self,
+        LogOutput { actions, copies, published, skipped, lost }: LogOutput,
+    ) -> Result<(), StoreError> {
+        let store = &self.name.store;
+        if let Some(why) = skipped {
+            tracing::warn!(%store, %why, "a message stays in the database's outbox");
+        }
+        for (group, _) in lost {
+            tracing::error!(
+                %store, %group,
+                "an inbox has lost messages that are no longer retained: see `wattle message outbox`"
+            );
+        }
+        self.messenger.act(actions);
+        self.messenger.inner.counters.published.fetch_add(published, Ordering::Relaxed);
+
+        let store = |CopiedMessage { sequence, subject, body, taken, through, groups }| {
+            self.messenger.store(sequence, KeptMessage { subject, body, taken, through, groups })
+        };
+        join_all(copies.into_iter().map(store)).await.into_iter().collect()
+    }
+}
+
+impl Drop for OpenLog {
+    fn drop(&mut self) {
+        self.messenger.outbox().0.close_log(self.id);
+    }
+}
