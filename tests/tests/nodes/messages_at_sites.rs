@@ -24,6 +24,17 @@ async fn prints(node: &TestNode, command: &[&str], parts: &[&str]) {
     .await;
 }
 
+/// Waits until the queue of `node` for the shop `cell` has `count` messages that are `field`.
+async fn queue_has(node: &TestNode, cell: &str, field: &str, count: u64) {
+    eventually(&format!("{count} for {cell} are {field}"), PATIENCE, async || {
+        let listed: Value = node.verb(["outbox", "--here", "--json"]).await.json();
+        let mut queues = listed["groups"].as_array().unwrap().iter();
+        let queue = queues.find(|queue| queue.to_string().contains(&format!("cell={cell}")));
+        holds(queue.map_or(0, |queue| queue[field].as_u64().unwrap()) == count, &listed)
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_shop_gets_its_own_messages_and_the_office_operates_all_outboxes() {
     let mesh = TestMesh::new().await;
@@ -82,10 +93,21 @@ async fn each_shop_gets_its_own_messages_and_the_office_operates_all_outboxes() 
     for price in ["one", "two"] {
         office.verb(["publish", "notes.price", price, "--durable"]).await.ok();
     }
-    let full = office.verb(["publish", "notes.price", "three", "--durable"]).await.refused();
-    assert!(full.contains("the queue of `messages/news` on this node is full"), "{full}");
     has_handled(&north, 3).await;
-    let waiting = ["messages/messages:cell=south", "(site south) could not be asked"];
+
+    // The absent shop has filled the queue. Only its own messages are refused, and its oldest gives way to the others'.
+    let for_south = ["publish", "notes.price", "south", "--durable", "--cell", "south"];
+    let full = office.verb(for_south).await.refused();
+    assert!(full.contains("the queue of `messages/news` on this node is full"), "{full}");
+    queue_has(&office, "north", "waiting", 0).await;
+    office.verb(["publish", "notes.price", "three", "--durable"]).await.ok();
+    has_handled(&north, 4).await;
+    queue_has(&office, "south", "expired", 1).await;
+    let waiting = [
+        "messages/messages:cell=south",
+        "its oldest messages expire to make room",
+        "(site south) could not be asked",
+    ];
     prints(&office, &signed(&["outbox"]), &waiting).await;
     let listed: Value = office.verb(signed(&["outbox", "--json"])).await.json();
     assert!(
@@ -96,6 +118,10 @@ async fn each_shop_gets_its_own_messages_and_the_office_operates_all_outboxes() 
     assert!(missed.contains("not all nodes have confirmed"), "{missed}");
     south.restart().await;
     has_handled(&south, 2).await;
+    let entries = south.call("messages/ledger", "entries", "1, 99").await.unwrap();
+    let received =
+        ["one", "two", "three"].map(|price| entries.matches(&format!("price {price}")).count());
+    assert_eq!(received, [1, 2, 2], "both shops write into one book: {entries}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
 //! The queue of one group, with its waiting, in-flight and settled messages.
 
+mod giving_way;
 mod held;
 mod next;
 

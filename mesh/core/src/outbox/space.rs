@@ -6,6 +6,10 @@
 //!
 //! A provider that sets the size of its queue has that space to itself, and does not count here.
 //! So does one whose messages cross an air gap, since they wait for weeks.
+//!
+//! Within either space, a site that holds too much gives way to the others ([`sites`]).
+
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,7 +19,8 @@ use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::message::{Group, MessageId};
 use wattle_contracts::record::QueueLimits;
 
-use super::{Config, MessageRouter, Outbox, OutboxTime};
+use self::sites::GivenUp;
+use super::{MessageRouter, Outbox, OutboxTime};
 
 /// The overhead of a message in the queue of one site, in bytes. It bounds the memory of messages
 /// that wait for many sites.
@@ -73,17 +78,48 @@ impl Usage {
     }
 }
 
+/// One of the two measures of a [`Usage`].
+#[derive(Debug, Clone, Copy)]
+enum Unit {
+    Messages,
+    Bytes,
+}
+
+impl Unit {
+    const ALL: [Self; 2] = [Self::Messages, Self::Bytes];
+
+    fn of(self, usage: Usage) -> u64 {
+        match self {
+            Self::Messages => usage.messages as u64,
+            Self::Bytes => usage.bytes,
+        }
+    }
+}
+
+/// A limit that leaves no room for a new message.
+#[derive(Debug)]
+struct Shortage {
+    /// The app that has used up its share; `None` if the whole space is full.
+    app: Option<AppName>,
+    unit: Unit,
+    /// The messages that count against the limit.
+    used: Usage,
+    /// The space that must be freed, in `unit`.
+    amount: u64,
+}
+
 fn overhead<'a>(groups: impl IntoIterator<Item = &'a Group>) -> u64 {
     groups.into_iter().filter(|group| group.site.is_some()).count() as u64 * BYTES_PER_SITE
 }
 
-/// The messages of one provider, in total and by the app that they wait for.
+/// The messages of one provider, in total, and by the app and the queue that they wait for.
 #[derive(Debug, Default)]
 struct Account {
     provider: Option<ComponentId>,
     limits: QueueLimits,
     total: Usage,
     apps: BTreeMap<AppName, Usage>,
+    queues: BTreeMap<Group, Usage>,
     /// Whether they came in bundles.
     is_carried: bool,
     /// Whether some are in a queue that crosses an air gap.
@@ -103,6 +139,7 @@ pub(super) struct Space {
     accounts: Vec<Account>,
     /// The number of queues by app, for the messages that were published for several apps.
     shared: BTreeMap<u64, BTreeMap<AppName, usize>>,
+    given_up: GivenUp,
 }
 
 impl Space {
@@ -154,8 +191,11 @@ impl Space {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let is_unused =
-            |account: &Account| account.total == Usage::default() && account.apps.is_empty();
+        let is_unused = |account: &Account| {
+            account.total == Usage::default()
+                && account.apps.is_empty()
+                && account.queues.is_empty()
+        };
         self.shared.is_empty() && self.accounts.iter().all(is_unused)
     }
 
@@ -164,6 +204,10 @@ impl Space {
         let Some(account) = self.accounts.get_mut(held.account as usize) else { return };
         let usage = |overhead| Usage { messages: 1, bytes: u64::from(held.size) + overhead };
         account.total = account.total.plus(usage(overhead(groups)));
+        for group in groups {
+            let counted = account.queues.entry(group.clone()).or_default();
+            *counted = counted.plus(usage(overhead([group])));
+        }
         let groups: Vec<&Group> = groups.iter().collect();
         let mut queues = BTreeMap::new();
         for of_app in groups.chunk_by(|one, next| one.app == next.app) {
@@ -198,6 +242,28 @@ impl Space {
         if is_last {
             self.shared.remove(&sequence);
         }
+
+        let Some(usage) = account.queues.get_mut(group) else { return };
+        usage.release(held, group, true);
+        if usage.messages == 0 {
+            account.queues.remove(group);
+            if !self.accounts.iter().any(|account| account.queues.contains_key(group)) {
+                self.given_up.queues.remove(group);
+            }
+        }
+    }
+
+    /// The account with this index, if it has space of its own.
+    fn own(&self, account: u32) -> Option<&Account> {
+        self.accounts.get(account as usize).filter(|own| own.has_own_space())
+    }
+
+    /// The accounts that use the same space as `account`, including itself.
+    fn sharing(&self, account: u32) -> impl Iterator<Item = (u32, &Account)> {
+        let is_alone = self.own(account).is_some();
+        (0..).zip(&self.accounts).filter(move |(index, other)| {
+            if is_alone { *index == account } else { !other.has_own_space() }
+        })
     }
 
     /// The sum of `usage` over the accounts in the space that all apps share.
@@ -217,46 +283,82 @@ impl Outbox {
         }
     }
 
-    /// Checks that there is room for a message of `size` bytes: in its provider's own space, or else
-    /// in the outbox and in the share of each app among `groups`.
-    pub(super) fn check_room(
-        &self,
+    /// Finds room for a message of `size` bytes: in its provider's own space, or else in the outbox
+    /// and in the share of each app among `groups`. Full sites give way to it, unless it `is_relayed`:
+    /// its row can wait in the database instead, which loses nothing.
+    pub(super) fn make_room(
+        &mut self,
         account: u32,
         size: u64,
         groups: &BTreeSet<Group>,
+        is_relayed: bool,
     ) -> Result<(), Full> {
-        let Config { max_messages, max_bytes, .. } = self.config;
-        let own = self.space.accounts.get(account as usize).filter(|own| own.has_own_space());
-        let limits = own.map(|own| own.limits).unwrap_or_default();
-        let max_messages = limits.max_messages.map_or(max_messages, |most| most as usize);
-        let max_bytes = limits.max_bytes.unwrap_or(max_bytes);
-        let full = |app: Option<&AppName>, Usage { messages, bytes }| Full {
-            app: app.cloned(),
-            provider: own.and_then(|own| own.provider.clone()).map(Box::new),
-            messages,
-            bytes,
-            max_messages,
-            max_bytes,
-            most: self.longest_queue(app, own.map(|_| account)),
+        let limit = self.limit(account);
+        let wanted = Usage { messages: 1, bytes: size.saturating_add(overhead(groups)) };
+        let shortages = self.shortages(account, limit, wanted, groups);
+        let Some(first) = shortages.first() else { return Ok(()) };
+
+        let remaining = if is_relayed || wanted.bytes > limit.bytes {
+            Err(first)
+        } else {
+            self.push_out(account, groups, &shortages)
         };
+        remaining.map_err(|Shortage { app, used, .. }| {
+            let own = self.space.own(account);
+            Full {
+                app: app.clone(),
+                provider: own.and_then(|own| own.provider.clone()).map(Box::new),
+                messages: used.messages,
+                bytes: used.bytes,
+                max_messages: limit.messages,
+                max_bytes: limit.bytes,
+                most: self.longest_queue(app.as_ref(), own.map(|_| account)),
+            }
+        })
+    }
+
+    /// The size of the space that `account` uses.
+    fn limit(&self, account: u32) -> Usage {
+        let limits = self.space.own(account).map(|own| own.limits).unwrap_or_default();
+        Usage {
+            messages: limits.max_messages.map_or(self.config.max_messages, |most| most as usize),
+            bytes: limits.max_bytes.unwrap_or(self.config.max_bytes),
+        }
+    }
+
+    /// The limits that leave no room for the `wanted` space. Those of the whole space come first.
+    fn shortages(
+        &self,
+        account: u32,
+        limit: Usage,
+        wanted: Usage,
+        groups: &BTreeSet<Group>,
+    ) -> Vec<Shortage> {
+        let own = self.space.own(account);
         let total = own.map_or_else(|| self.space.common(|one| Some(one.total)), |own| own.total);
-        let free_messages = max_messages.saturating_sub(total.messages) as u64;
-        let free_bytes = max_bytes.saturating_sub(total.bytes);
-        if free_messages == 0 || size.saturating_add(overhead(groups)) > free_bytes {
-            return Err(full(None, total));
+        let free = |unit: Unit| unit.of(limit).saturating_sub(unit.of(total));
+
+        // No more than the message's own size is asked for, so a limit that was lowered expires no backlog.
+        let mut shortages = Vec::new();
+        for unit in Unit::ALL.into_iter().filter(|unit| unit.of(wanted) > free(*unit)) {
+            let amount = unit.of(wanted) - free(unit);
+            shortages.push(Shortage { app: None, unit, used: total, amount });
         }
         if own.is_some() {
-            return Ok(());
+            return shortages;
         }
+
         for app in groups.iter().map(|group| &group.app).collect::<BTreeSet<_>>() {
-            let usage = self.space.common(|account| account.apps.get(app).copied());
-            if !is_within_share(usage.messages as u64, free_messages)
-                || !is_within_share(usage.bytes, free_bytes)
-            {
-                return Err(full(Some(app), usage));
+            let used = self.space.common(|account| account.apps.get(app).copied());
+            for unit in Unit::ALL {
+                // If the message does not fit at all, that much will be freed for it.
+                let amount = unit.of(wanted);
+                if !is_within_share(unit.of(used), free(unit).max(amount)) {
+                    shortages.push(Shortage { app: Some(app.clone()), unit, used, amount });
+                }
             }
         }
-        Ok(())
+        shortages
     }
 
     /// The queue with the most messages of the account `own`, or in the common space.
@@ -332,7 +434,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::outbox::Settled;
+    use crate::outbox::{Action, Config, Settled};
 
     const GROUPS: [&str; 5] = ["a/one", "a/two:cell=x", "a/two:cell=y", "b/one", "c/one:cell=x"];
 
@@ -369,6 +471,17 @@ mod tests {
                         outbox.written(sequence, true);
                         held.push((crate::outbox::cost(&subject, size), groups));
                     }
+                    // Every other time, the disk lags behind.
+                    let mut actions = Vec::new();
+                    outbox.settle_given_up(&mut actions);
+                    for action in actions {
+                        let Action::Settle { group, sequence, how } = action else { panic!("{action:?}") };
+                        prop_assert!(group.site.is_some() && how == Settled::Expired);
+                        prop_assert!(held[usize::try_from(sequence).unwrap() - 1].1.remove(&group));
+                        if size % 2 == 0 {
+                            outbox.settled(&group, sequence, how);
+                        }
+                    }
                 }
                 let total = outbox.space.common(|account| Some(account.total));
                 prop_assert_eq!(total, usage(&held, |_| true));
@@ -376,6 +489,10 @@ mod tests {
                 for app in ["a", "b", "c"].map(|app| app.parse::<AppName>().unwrap()) {
                     let counted = outbox.space.common(|account| account.apps.get(&app).copied());
                     prop_assert_eq!(counted, usage(&held, |group| group.app == app));
+                }
+                for queue in GROUPS.map(|group| group.parse::<Group>().unwrap()) {
+                    let counted = outbox.space.common(|account| account.queues.get(&queue).copied());
+                    prop_assert_eq!(counted, usage(&held, |group| *group == queue));
                 }
             }
         }

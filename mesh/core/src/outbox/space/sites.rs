@@ -1,0 +1,185 @@
+//! Each site's share of the space, so that an absent site does not block the others.
+//!
+//! While there is room, one site may use all of it. Once a message does not fit, the space is divided equally among the
+//! queues that use it or that the message is for. A site is *full* if one of its queues exceeds that share, and holds at
+//! least twice as much as the recipient that is least behind. The oldest messages of full sites then expire to make room
+//! (push-out from the longest queue; Irland, "Buffer Management in a Packet Switch", 1978).
+//!
+//! If all recipients are about as far behind as the others, no site is full by this rule, and the message is refused.
+//! The publisher learns of that, so it is the better loss.
+//!
+//! All queues share one copy of a message, which frees its space only when the last one lets go. So a message gives way
+//! only if all that wait for it are at full sites. A copy of a database's row never does.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use wattle_contracts::message::{Group, GroupSite};
+
+use super::{Shortage, Usage, overhead};
+use crate::outbox::{Action, Outbox, Queue, QueueKey};
+use crate::time::Time;
+
+/// Maximum number of a queue's messages that have given way and are not yet deleted from the disk.
+const MAX_UNSETTLED: usize = 16_384;
+
+/// The messages that have given way. Their space is free at once, and the disk follows with the next step.
+#[derive(Debug, Default)]
+pub(super) struct GivenUp {
+    /// The actions for the next step.
+    actions: BTreeMap<QueueKey, Vec<Action>>,
+    /// The queues that have given up messages since they were last empty.
+    pub(super) queues: BTreeSet<Group>,
+}
+
+/// The messages that are to give way, each with the queues that hold it.
+type Victims = BTreeMap<u64, Vec<QueueKey>>;
+
+impl Outbox {
+    /// Makes up for all `shortages` of a message for `groups`, or changes nothing and returns the one that remains.
+    pub(super) fn push_out<'s>(
+        &mut self,
+        account: u32,
+        groups: &BTreeSet<Group>,
+        shortages: &'s [Shortage],
+    ) -> Result<(), &'s Shortage> {
+        let mut victims = Victims::new();
+        for shortage in shortages {
+            victims.extend(self.victims(account, groups, shortage).ok_or(shortage)?);
+        }
+
+        for (sequence, holders) in victims {
+            for key in holders {
+                let queue = self.queues.get_mut(&key);
+                let action = queue.and_then(|queue| queue.give_up(&key.group, sequence));
+                self.release(sequence, &key.group);
+                self.space.given_up.queues.insert(key.group.clone());
+                self.space.given_up.actions.entry(key).or_default().extend(action);
+            }
+            self.next_check = Time::ZERO;
+        }
+        Ok(())
+    }
+
+    /// Asks the driver to store that messages have given way.
+    pub(in crate::outbox) fn settle_given_up(&mut self, actions: &mut Vec<Action>) {
+        for (key, expired) in std::mem::take(&mut self.space.given_up.actions) {
+            self.carried.drop_unconfirmed(&key, expired, actions);
+        }
+    }
+
+    /// Adds to the `problem` of a queue that its messages give way, if they do.
+    pub(in crate::outbox) fn with_space_problem(
+        &self,
+        group: &Group,
+        problem: Option<String>,
+    ) -> Option<String> {
+        if !self.space.given_up.queues.contains(group) {
+            return problem;
+        }
+        let why = "its site holds more than its share of a full queue, so its oldest messages expire \
+                   to make room for other recipients: raise `max_messages` or `max_size` of their provider";
+        Some(problem.map_or_else(|| why.into(), |problem| format!("{problem}; {why}")))
+    }
+
+    /// The oldest messages of full sites that together make up for `shortage`, if there are enough.
+    fn victims(
+        &self,
+        account: u32,
+        groups: &BTreeSet<Group>,
+        shortage: &Shortage,
+    ) -> Option<Victims> {
+        let mut weights = BTreeMap::<&Group, u64>::new();
+        for (_, sharing) in self.space.sharing(account) {
+            for (group, usage) in &sharing.queues {
+                *weights.entry(group).or_default() += shortage.unit.of(*usage);
+            }
+        }
+
+        let full_sites = full_sites(&weights, groups, shortage);
+        let at_full_sites = weights.iter().filter_map(|(group, weight)| {
+            group.site.as_ref().filter(|site| full_sites.contains(site))?;
+            let (key, queue) = self.queues.get_key_value(&QueueKey::own((*group).clone()))?;
+            let unsettled = queue.len().saturating_sub(queue.held(|_| true));
+            (unsettled < MAX_UNSETTLED).then_some((*weight, key, queue))
+        });
+        let mut yielding: Vec<(u64, &QueueKey, &Queue)> = at_full_sites.collect();
+        yielding.sort_by_key(|(weight, ..)| Reverse(*weight));
+
+        let mut victims = Victims::new();
+        let mut freed = 0;
+        for (_, _, queue) in yielding.iter().filter(|(_, key, _)| shortage.concerns(&key.group)) {
+            let accounts = self.space.sharing(account).map(|(index, _)| queue.held_in(index));
+            for sequence in oldest_first(accounts) {
+                let Some(held) = self.messages.get(sequence) else { continue };
+                if self.copies.id_of(sequence).is_some() || victims.contains_key(&sequence) {
+                    continue;
+                }
+                let holders = yielding.iter().filter(|(.., queue)| queue.can_give_up(sequence));
+                let holders: Vec<QueueKey> = holders.map(|(_, key, _)| (*key).clone()).collect();
+                if holders.len() != held.queues as usize {
+                    continue;
+                }
+
+                let counted =
+                    holders.iter().map(|key| &key.group).filter(|one| shortage.concerns(one));
+                let bytes = u64::from(held.size) + overhead(counted);
+                freed += shortage.unit.of(Usage { messages: 1, bytes });
+                victims.insert(sequence, holders);
+                if freed >= shortage.amount {
+                    return Some(victims);
+                }
+            }
+        }
+        None
+    }
+}
+
+impl Shortage {
+    /// Whether the messages of `group` count against the limit that is reached.
+    fn concerns(&self, group: &Group) -> bool {
+        self.app.as_ref().is_none_or(|app| *app == group.app)
+    }
+}
+
+/// The sites that must give way to a message for `recipients`, given what each queue holds.
+fn full_sites<'a>(
+    weights: &BTreeMap<&'a Group, u64>,
+    recipients: &BTreeSet<Group>,
+    shortage: &Shortage,
+) -> BTreeSet<&'a GroupSite> {
+    let mut longest = BTreeMap::<&GroupSite, u64>::new();
+    for (group, weight) in weights {
+        if let Some(site) = &group.site {
+            let most = longest.entry(site).or_default();
+            *most = (*most).max(*weight);
+        }
+    }
+
+    // One subscriber of a site does not push out the messages of another one there.
+    let behind = |recipient: &Group| match &recipient.site {
+        Some(site) => longest.get(site).copied().unwrap_or(0),
+        None => weights.get(recipient).copied().unwrap_or(0),
+    };
+    let least_behind = recipients.iter().map(behind).min().unwrap_or(0);
+
+    // A recipient in another app counts too: the message is refused for it if this app has no room.
+    let users = weights.keys().filter(|group| shortage.concerns(group)).count();
+    let is_user = |group: &Group| shortage.concerns(group) && weights.contains_key(group);
+    let newcomers = recipients.iter().filter(|group| !is_user(group)).count();
+    let share = shortage.unit.of(shortage.used) / (users + newcomers).max(1) as u64;
+
+    longest.retain(|_, weight| *weight > share && *weight >= least_behind.saturating_mul(2));
+    longest.into_keys().collect()
+}
+
+/// Merges ascending runs of sequences.
+fn oldest_first<I: Iterator<Item = u64>>(
+    runs: impl Iterator<Item = I>,
+) -> impl Iterator<Item = u64> {
+    let mut runs: Vec<_> = runs.map(Iterator::peekable).collect();
+    std::iter::from_fn(move || {
+        let heads = runs.iter_mut().filter_map(|run| Some((*run.peek()?, run)));
+        heads.min_by_key(|(head, _)| *head)?.1.next()
+    })
+}
