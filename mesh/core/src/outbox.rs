@@ -320,7 +320,7 @@ impl Outbox {
             return Ok(self.next - 1);
         }
         let account = self.space.account(through);
-        self.check_room(account, cost(subject, size), groups)?;
+        self.make_room(account, cost(subject, size), groups, relayed.is_some())?;
         self.copies.hold(self.next, relayed);
         Ok(self.accept(time, account, subject, size, groups.clone()))
     }
@@ -375,6 +375,7 @@ impl Outbox {
     ) {
         self.next_check = now.plus(EXPIRY_CHECK_INTERVAL);
         self.find_gaps(reach, actions);
+        self.settle_given_up(actions);
         self.expire(time, actions);
         self.changed.clear();
         self.due.clear();

@@ -121,7 +121,7 @@ impl Outbox {
             parked: queue.parked_count(),
             expired: queue.expired(),
             node: queue.node().filter(|_| gap.is_none()),
-            problem: problem.filter(|_| queue.len() > 0),
+            problem: self.with_space_problem(&key.group, problem).filter(|_| queue.len() > 0),
             gap: gap.map(|gap| GapStatus {
                 cell: gap.peer.clone(),
                 arrived: queue.sequences().take_while(|sequence| *sequence <= arrived).count(),
