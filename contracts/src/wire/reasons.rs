@@ -45,6 +45,11 @@ pub enum Reason<'a> {
     OtherInbox,
     /// A store fails because its data is damaged.
     Damaged,
+    /// A write is refused, or has failed, because the node's disk is full. The operating system's own error, at the end of
+    /// a text, gives this reason too.
+    DiskFull,
+    /// A write is refused because a backend's server has no storage or memory left.
+    BackendFull,
     /// A replica of a store reaches no majority.
     NoQuorum,
     /// A replica has stopped leading, so the request can be sent to the next leader.
@@ -81,6 +86,9 @@ pub enum Reason<'a> {
 /// The end of the text of [`Reason::NotRelayed`].
 const NOT_BEGUN: &str = "; the call was not begun";
 
+/// The ends of the texts of `ENOSPC`, and of `EDQUOT` on Linux.
+const NO_SPACE: [&str; 2] = ["(os error 28)", "(os error 122)"];
+
 impl fmt::Display for Reason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -100,6 +108,8 @@ impl fmt::Display for Reason<'_> {
             Self::InboxBehind => f.write_str("the inbox lacks earlier messages: "),
             Self::OtherInbox => f.write_str("the subscriber has another inbox: "),
             Self::Damaged => f.write_str("damaged: "),
+            Self::DiskFull => f.write_str("the node's disk is nearly full: "),
+            Self::BackendFull => f.write_str("no room: "),
             Self::NoQuorum => f.write_str("no quorum: "),
             Self::NotLeading => f.write_str(
                 "the store's leader is changing, and the request was not executed: try again",
@@ -138,6 +148,9 @@ impl Reason<'_> {
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
             Self::Migrated => text.contains(&fixed),
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),
+            Self::DiskFull => {
+                text.starts_with(&fixed) || NO_SPACE.iter().any(|end| text.ends_with(end))
+            }
             Self::HostFailed(_)
             | Self::NodeFailed(_)
             | Self::Outage
@@ -146,6 +159,7 @@ impl Reason<'_> {
             | Self::InboxBehind
             | Self::OtherInbox
             | Self::Damaged
+            | Self::BackendFull
             | Self::NoQuorum
             | Self::Degraded
             | Self::LogFailed
@@ -228,6 +242,8 @@ mod tests {
             (Reason::NodeFailed(node), "x", node_failed.as_str()),
             (Reason::Outage, "x", "a dependency is unavailable: x"),
             (Reason::Damaged, "x", "damaged: x"),
+            (Reason::DiskFull, "x", "the node's disk is nearly full: x"),
+            (Reason::BackendFull, "x", "no room: x"),
             (Reason::BackendFailed(&target.name), "x", "provider `web`: x"),
             (Reason::InManifest { file: "app.toml", line: 3, column: 8 }, "x", "app.toml:3:8: x"),
             (Reason::NoSuchPath, "", "the API has no such path"),

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::wire::reasons::Reason;
 
 /// The backend's own error, or a description if it has none.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -68,10 +69,14 @@ impl BackendError {
         Self::Other(cause.into())
     }
 
-    /// The text for a contract whose error is a string. An outage begins with `unreachable: `, as in the mesh.
+    /// The text for a contract whose error is a string. An outage begins with `unreachable: `, as in the mesh, and a
+    /// lack of room with its [`Reason`].
     pub fn for_component(&self) -> String {
         match self {
             Self::Unreachable(why) => format!("{}: {why}", ErrorKind::Unreachable),
+            Self::Full(why) if !Reason::DiskFull.matches(&why.to_string()) => {
+                Reason::BackendFull.with(why)
+            }
             other => other.to_string(),
         }
     }

@@ -70,7 +70,7 @@ impl State {
             BlobReply::Failed(why) => Err(why),
             _ => Ok(answer),
         });
-        Ok(answer.inspect_err(|why| self.context().note_failure(why)))
+        Ok(answer.inspect_err(|why| self.context().note_store_failure(why)))
     }
 
     /// Executes an operation without data. `read` extracts the result from a reply of the expected kind.

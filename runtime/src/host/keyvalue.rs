@@ -96,7 +96,7 @@ impl Bucket {
             return Err(KeyValueError::Other(why));
         }
         let store = actor.host_services.key_value(&actor.id, &name);
-        let store = store.inspect_err(|error| context.note_failure(error))?;
+        let store = store.inspect_err(|error| context.note_store_failure(error))?;
         let bucket = Self { name: name.into(), store };
         bucket.execute(context, Op::Open, done).await?;
         Ok(bucket)
@@ -109,7 +109,9 @@ impl Bucket {
         read: impl FnOnce(KeyValueReply) -> Option<T> + Send,
     ) -> Result<T, KeyValueError> {
         let reply = self.store.handle(context, &self.name, operation).await;
-        reply.and_then(|reply| result(reply, read)).inspect_err(|error| context.note_failure(error))
+        reply
+            .and_then(|reply| result(reply, read))
+            .inspect_err(|error| context.note_store_failure(error))
     }
 }
 

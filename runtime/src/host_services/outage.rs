@@ -1,4 +1,4 @@
-//! Notices that a call has failed because a dependency was unavailable.
+//! Notices that a call has failed because a dependency was unavailable, or had no room for its data.
 //!
 //! A component reports its failures as free text, so the host watches the calls that it makes instead.
 
@@ -85,6 +85,14 @@ impl CallContext {
         }
     }
 
+    /// Like [`Self::note_failure`] for a key-value or blob store, whose lack of room is an outage too.
+    pub(crate) fn note_store_failure(&self, why: impl Display) {
+        let why = self.outage.as_ref().map(|_| why.to_string());
+        if let Some(why) = why.filter(|why| OutageWatch::is_outage(why) || is_full(why)) {
+            self.note_outage(why);
+        }
+    }
+
     /// Records the outcome of an HTTP request to `host`, if it shows that the host is unavailable.
     pub fn note_http(&self, host: &str, outcome: Result<http::StatusCode, &HttpOutError>) {
         use HttpOutError::{ConnectTimeout, Dns, Overloaded, Refused, Unavailable};
@@ -100,10 +108,20 @@ impl CallContext {
     }
 
     pub(crate) fn note_sql(&self, error: &SqlError) {
-        if matches!(error.kind, SqlErrorKind::Unavailable | SqlErrorKind::Busy) {
+        let is_outage = match error.kind {
+            SqlErrorKind::Unavailable | SqlErrorKind::Busy => true,
+            SqlErrorKind::Other => is_full(&error.why),
+            _ => false,
+        };
+        if is_outage {
             self.note_outage(&error.why);
         }
     }
+}
+
+/// Whether a store's error says that it has no room. A value that is too large gets another error.
+fn is_full(text: &str) -> bool {
+    Reason::DiskFull.matches(text) || Reason::BackendFull.matches(text)
 }
 
 #[cfg(test)]
@@ -134,5 +152,25 @@ mod tests {
         assert!(noticed(600, sql(SqlErrorKind::Unavailable)).is_some());
         assert_eq!(noticed(600, sql(SqlErrorKind::Constraint)), None);
         assert_eq!(noticed(0, sql(SqlErrorKind::Unavailable)), None, "its own timeout");
+    }
+
+    #[test]
+    fn a_full_store_is_an_outage_unless_it_is_only_quoted() {
+        let no_space = std::io::Error::from_raw_os_error(28);
+        for full in [
+            Reason::DiskFull.with("0 MiB are free"),
+            Reason::BackendFull.with("OOM"),
+            format!("can't write to the database: {no_space}"),
+        ] {
+            let of_store = |why: String| noticed(600, |context| context.note_store_failure(&why));
+            assert_eq!(of_store(full.clone()), Some(full.clone()));
+            assert_eq!(of_store(format!("there is no object `{full}`")), None);
+
+            let of_sql =
+                |kind| noticed(600, |context| context.note_sql(&SqlError::new(kind, &*full)));
+            assert!(of_sql(SqlErrorKind::Other).is_some());
+            assert_eq!(of_sql(SqlErrorKind::Constraint), None, "a trigger may raise any text");
+            assert_eq!(of_sql(SqlErrorKind::TooLarge), None);
+        }
     }
 }

@@ -45,6 +45,7 @@ mod exit_status;
 mod fallback;
 mod file_moves;
 mod full_disk;
+mod full_receiver;
 mod gateway;
 mod growth;
 mod grpc;

@@ -7,6 +7,7 @@ use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
 use wattle_contracts::message::{GroupSite, MessageId, Published};
 use wattle_contracts::provider::PublishRequest;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::ImportTarget;
@@ -140,6 +141,9 @@ fn refused(error: MeshPublishError) -> PublishError {
     match error {
         MeshPublishError::TooLarge { .. } => PublishError::TooLarge(why),
         MeshPublishError::Full(_) | MeshPublishError::Busy => PublishError::Full(why),
+        MeshPublishError::Disk(cause) if Reason::DiskFull.matches(&cause.0) => {
+            PublishError::Full(why)
+        }
         MeshPublishError::Site(_) => PublishError::NotAllowed(why),
         _ => PublishError::Other(why),
     }

@@ -102,10 +102,12 @@ impl Files {
         let failed = |error: io::Error| container::failed("write", object, &error);
         let mut file = BufWriter::with_capacity(PART, tokio::fs::File::from_std(file));
         let mut unsynced = 0;
+        let mut written = 0;
         while let Some(part) = data.next().await {
             let part = part.map_err(|why| BackendError::Other(why.into()))?;
-            check_room(&self.reserve, part.len() as u64)?;
+            check_object_room(&self.reserve, written, part.len() as u64)?;
             file.write_all(&part).await.map_err(failed)?;
+            written += part.len() as u64;
             draft.hash(&part);
             unsynced += part.len();
             if unsynced >= SYNC_INTERVAL {
@@ -226,7 +228,7 @@ impl Containers for Files {
                 let Some(mut from) = container.open(&name)? else {
                     return Err(no_object(container.name(), &name));
                 };
-                check_room(&reserve, from.size)?;
+                check_object_room(&reserve, 0, from.size)?;
                 let (mut file, mut draft) = other.draft(&target)?;
                 let write = |part: &[u8]| {
                     draft.hash(part);
@@ -262,6 +264,18 @@ async fn joined<T>(task: JoinHandle<Result<T, BackendError>>) -> Result<T, Backe
 
 fn check_room(reserve: &Reserve, bytes: u64) -> Result<(), BackendError> {
     reserve.check(bytes).map_err(|error| BackendError::Full(format!("{error:#}").into()))
+}
+
+/// Checks that there is room for `more` bytes of an object, of which `written` are on the disk.
+fn check_object_room(reserve: &Reserve, written: u64, more: u64) -> Result<(), BackendError> {
+    check_room(reserve, more).map_err(|full| {
+        if !reserve.is_too_large(written.saturating_add(more), written) {
+            return full;
+        }
+        let why = "the object is larger than the free space of the node's disk: store a smaller one, delete \
+                   something, or give the node a larger disk";
+        BackendError::Rejected(why.into())
+    })
 }
 
 /// Streams the bytes of an object from `start` to `end` (exclusive).

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
+use wattle_contracts::wire::reasons::Reason;
 
 /// Size of the reserve, in bytes: enough for records and the audit log for a long time, and for the pages that
 /// deletions need.
@@ -36,6 +37,10 @@ impl Room {
 
     fn kept(self) -> u64 {
         MAX_RESERVE_BYTES.min(self.total / RESERVE_FRACTION)
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.free < self.kept().saturating_mul(2)
     }
 }
 
@@ -91,6 +96,20 @@ impl Reserve {
         Some(room.free.saturating_sub(room.kept() / 2))
     }
 
+    /// Whether less than the size of the reserve is left beside the reserve. A write that does not fit then is not to blame.
+    pub fn is_nearly_full(&self) -> bool {
+        (self.probe)().is_ok_and(|room| room.is_nearly_full())
+    }
+
+    /// Whether a file of `size` bytes that was refused is too large, as opposed to the disk being full without it.
+    /// `written` bytes of it are on the disk.
+    pub fn is_too_large(&self, size: u64, written: u64) -> bool {
+        (self.probe)().is_ok_and(|room| {
+            let without = Room { free: room.free.saturating_add(written), ..room };
+            size > room.kept() && !without.is_nearly_full()
+        })
+    }
+
     /// Records that `bytes` were deleted. That frees space inside the file, which the file system does not see.
     pub(super) fn deleted(&self, bytes: u64) {
         let mut state = self.state.lock();
@@ -104,8 +123,7 @@ impl Reserve {
         let is_worth_it = |room: Room| {
             deleted >= (room.kept() / CHECK_EARLIER_FRACTION).max(size() / COMPACT_FRACTION)
         };
-        let is_nearly_full = |room: &Room| room.free < room.kept().saturating_mul(2);
-        deleted > 0 && (self.probe)().ok().filter(is_nearly_full).is_some_and(is_worth_it)
+        deleted > 0 && (self.probe)().ok().filter(Room::is_nearly_full).is_some_and(is_worth_it)
     }
 
     /// Records that the file was compacted.
@@ -135,11 +153,11 @@ impl Reserve {
         let kept = seen.room.kept();
         if free < kept.saturating_add(bytes) {
             let (free, kept) = (free >> 20, kept >> 20);
-            bail!(
-                "the node's disk is nearly full: {free} MiB are free, and {kept} MiB of them are \
-                 kept for records and the audit log; what is stored can be read and deleted, which \
-                 makes room for more within seconds; see: wattle help full-disk"
-            );
+            bail!(Reason::DiskFull.with(format_args!(
+                "{free} MiB are free, and {kept} MiB of them are kept for records and the audit \
+                 log; what is stored can be read and deleted, which makes room for more within \
+                 seconds; see: wattle help full-disk"
+            )));
         }
         seen.written = seen.written.saturating_add(bytes);
         state.deleted = state.deleted.saturating_sub(bytes);

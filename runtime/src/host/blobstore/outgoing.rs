@@ -66,7 +66,7 @@ impl OutgoingValue {
                 Err(why) => Err(why),
             };
             if let Err(why) = &outcome {
-                context.note_failure(why);
+                context.note_store_failure(why);
                 pipe.close(why);
             }
             outcome

@@ -43,6 +43,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["example:messages/announcer@0.1.0"],
     },
     Guest {
+        file: "archivist.wasm",
+        source: Source::Rust("archivist"),
+        may_import: &["wasi:", "wattle:messaging/"],
+        exports: &["wattle:messaging/incoming-handler@0.1.0"],
+    },
+    Guest {
         file: "basket.wasm",
         source: Source::Rust("basket"),
         may_import: &["example:shop/pricing@", "example:shop/types@", "wasi:"],

@@ -10,6 +10,7 @@ use postgres_protocol::message::frontend;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::fallible_iterator::FallibleIterator as _;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_node_providers::sql::RowCollector;
 
 use super::catalog::Catalog;
@@ -265,6 +266,9 @@ pub(super) fn explain(servers: &str, failure: Failure) -> SqlError {
         Failure::Busy(_) => at(SqlErrorKind::Busy, &failure),
         Failure::Unreachable { .. } | Failure::Late(_) | Failure::Broken(_) | Failure::ReadOnly => {
             at(SqlErrorKind::Unavailable, &failure)
+        }
+        Failure::Server(error) if error.code == SqlState::DISK_FULL => {
+            SqlError::new(SqlErrorKind::Other, Reason::BackendFull.with(error))
         }
         Failure::Server(error) => match kind(&error) {
             kind @ SqlErrorKind::Unavailable => at(kind, &error),

@@ -109,6 +109,12 @@ impl Quota {
         CURRENT.try_with(|current| current.borrow().as_ref().map(read)).ok().flatten()
     }
 
+    /// Whether the disk of the database that this thread works for is nearly full. A statement can't cause that on a disk
+    /// with much room, since it gets only half of the free space.
+    pub(super) fn is_disk_nearly_full() -> bool {
+        Self::current(|quota| quota.reserve.is_nearly_full()).unwrap_or(false)
+    }
+
     /// The charge for the write-ahead log.
     pub(super) fn wal(self: &Arc<Self>) -> Arc<FileCharge> {
         let mut wal = self.wal.lock();

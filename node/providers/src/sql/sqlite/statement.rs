@@ -5,11 +5,12 @@ use rusqlite::{Error, ErrorCode, Statement};
 use wattle_contracts::provider::{
     SqlCounters, SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue,
 };
+use wattle_contracts::wire::reasons::Reason;
 
 use super::check::{damaged, is_damage};
 use super::compiled::{Compiled, compile};
 use super::connection::Guarded;
-use super::quota::MAX_HEAP;
+use super::quota::{MAX_HEAP, Quota};
 use super::replica::MAX_TRANSACTION_BYTES;
 use super::{counters, reclaim, vfs};
 use crate::sql::RowCollector;
@@ -264,10 +265,19 @@ pub(super) fn explain(error: Error) -> SqlError {
         ErrorCode::AuthorizationForStatementDenied => {
             return SqlError::new(SqlErrorKind::Refused, REFUSED);
         }
+        // SQLite reports a file that it can't create or extend with any of these.
+        ErrorCode::DiskFull | ErrorCode::SystemIoFailure | ErrorCode::CannotOpen
+            if Quota::is_disk_nearly_full() =>
+        {
+            let why = format!(
+                "SQLite reports \"{message}\": delete a few rows at a time, or give the node a larger disk; see: wattle \
+                 help full-disk"
+            );
+            return SqlError::new(SqlErrorKind::Other, Reason::DiskFull.with(why));
+        }
         ErrorCode::DiskFull => {
-            let why = "the disk is nearly full, or the statement's log and temporary files need more than half of \
-                       its free space: change or sort fewer rows at a time, delete something, or give the node a larger \
-                       disk; see: wattle help full-disk";
+            let why = "the statement needs more than half of the disk's free space: change or sort fewer rows at a \
+                       time, delete something, or give the node a larger disk; see: wattle help full-disk";
             return SqlError::new(SqlErrorKind::Other, why);
         }
         ErrorCode::OutOfMemory => {

@@ -15,7 +15,7 @@ use super::staging::{OF_COPY, Staging};
 use crate::blobstore::files::checksums::Object;
 use crate::blobstore::files::container::failed;
 use crate::blobstore::files::header::Header;
-use crate::blobstore::files::{Files, PART, check_room, parts};
+use crate::blobstore::files::{Files, PART, check_object_room, parts};
 use crate::error::BackendError;
 
 /// The number of parts that may be proposed and not yet applied.
@@ -50,7 +50,7 @@ impl Transfer {
             window: VecDeque::new(),
         };
         while let Some(mut bytes) = data.try_next().await.map_err(BackendError::other)? {
-            check_room(&files.reserve, bytes.len() as u64)?;
+            check_object_room(&files.reserve, transfer.offset, bytes.len() as u64)?;
             while !bytes.is_empty() {
                 if transfer.rest.len() == PART {
                     transfer.stage(WINDOW).await?;
