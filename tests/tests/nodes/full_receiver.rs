@@ -11,6 +11,12 @@ use wattle_tests::{TestMesh, TestNode};
 /// The size of each disk, in KiB. A node keeps a twentieth for itself.
 const DISK: u32 = 64 * 1024;
 
+const APP: &str = r#"app = "chain"
+[provider.news]
+contract = "wattle:messaging"
+subjects = [">"]
+"#;
+
 /// A group with a component, a store and a subject of its own.
 struct Subscriber {
     name: &'static str,
@@ -95,6 +101,12 @@ group = "{name}"
     }
 }
 
+/// Whether the handler of a queue's message has failed without using up its only attempt.
+fn is_in_outage(queue: &Value) -> bool {
+    assert_eq!(queue["parked"], 0, "{queue}");
+    queue["problem"].as_str().is_some_and(|why| why.contains("a dependency is unavailable"))
+}
+
 /// Fills and empties the disks of `offices` nodes, whose stores have these `keys`. The handlers run on the nodes of `role`.
 async fn only_a_message_that_is_too_large_is_parked(
     subscribers: &[Subscriber],
@@ -114,9 +126,7 @@ async fn only_a_message_that_is_too_large_is_parked(
     }
     meet(&nodes.iter().chain([&till]).collect::<Vec<_>>(), PATIENCE).await;
 
-    let mut text =
-        "app = \"chain\"\n[provider.news]\ncontract = \"wattle:messaging\"\nsubjects = [\">\"]"
-            .to_owned();
+    let mut text = APP.to_owned();
     text.extend(subscribers.iter().map(|subscriber| subscriber.declared(role, keys)));
     till.apply(&ManifestText::new(text).write(&mesh, "chain.toml").await).await.ok();
     let publish =
@@ -129,13 +139,11 @@ async fn only_a_message_that_is_too_large_is_parked(
             publish(subscriber.name, subscriber.ordinary).await;
         }
         for subscriber in subscribers {
-            let is_outage = |queue: &Value| {
-                assert_eq!(queue["parked"], 0, "with {free_kib} KiB free: {queue}");
-                queue["problem"]
-                    .as_str()
-                    .is_some_and(|why| why.contains("a dependency is unavailable"))
-            };
-            subscriber.queue_becomes(&till, "waits for the disk", is_outage).await;
+            // Once the inbox exists, its entry may fit into space that the files have already allocated.
+            let may_fit = subscriber.name == NOTED.name && free_kib == 0;
+            let waits = |queue: &Value| is_in_outage(queue) || (may_fit && queue["waiting"] == 0);
+            let what = format!("waits with {free_kib} KiB free");
+            subscriber.queue_becomes(&till, &what, waits).await;
         }
 
         disks.iter().for_each(SmallDisk::empty);
@@ -181,4 +189,34 @@ async fn a_full_disk_of_an_each_side_store_uses_up_no_attempt() {
         let keys = "replicas = \"all\"\nduring_partition = \"each-side\"";
         only_a_message_that_is_too_large_is_parked(&[VALUES, OBJECTS], "office", 1, keys).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_that_has_no_room_to_publish_uses_up_no_attempt() {
+    if !mounts("a_handler_that_has_no_room_to_publish_uses_up_no_attempt") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let disk = SmallDisk::new(&mesh, "disk", DISK);
+    let till = mesh.node("till").args(["--outbox-tries", "1"]).start().await;
+    let office = mesh.node("a").label("role", "office").data(disk.folder().join("a")).start().await;
+    meet(&[&till, &office], PATIENCE).await;
+    let manifest = ManifestText::new(APP).and(&ROWS.declared("office", ""));
+    till.apply(&manifest.write(&mesh, "chain.toml").await).await.ok();
+
+    // The database exists before the disk is full, so only publishing fails.
+    till.verb(["publish", "rows", ROWS.ordinary, "--durable"]).await.ok();
+    ROWS.queue_becomes(&till, "is handled", |queue| queue["waiting"] == 0).await;
+    disk.fill_but(2048);
+    eventually("the office stores no more messages", PATIENCE, async || {
+        let answer = office.verb(["publish", "rows", "leak", "--durable"]).await;
+        holds(answer.stderr.contains("nearly full"), answer)
+    })
+    .await;
+
+    till.verb(["publish", "rows", "publish rows leak", "--durable"]).await.ok();
+    ROWS.queue_becomes(&till, "waits", is_in_outage).await;
+    disk.empty();
+    ROWS.queue_becomes(&till, "is handled", |queue| queue["waiting"] == 0).await;
+    assert_eq!(till.metrics().await.counter("messages_acknowledged"), 2);
 }

@@ -6,10 +6,13 @@ use super::*;
 const PARTS: &str = r#"
 [component.office]
 wasm = "a"
-uses = ["books", "archive"]
+uses = ["books"]
 [component.clerk]
 wasm = "a"
-uses = ["books", "archive"]
+uses = ["books"]
+[component.archivist]
+wasm = "a"
+uses = ["archive"]
 [component.tills]
 wasm = "a"
 per = "cell"
@@ -148,7 +151,7 @@ fn another_component_keeps_the_messages_unless_it_leaves_sites_or_the_inbox() {
     is_none(&swapped(("office", books), ("clerk", books)));
     is_none(&swapped(("northern", ""), ("tills", "")));
     for new in [archive, ""] {
-        is_one_with(&swapped(("office", books), ("clerk", new)), &["using the inbox `books`"]);
+        is_one_with(&swapped(("office", books), ("archivist", new)), &["using the inbox `books`"]);
     }
     is_one_with(&swapped(("tills", ""), ("northern", "")), &["gets another `on`"]);
     is_one_with(&swapped(("tills", ""), ("office", "")), &["no longer has an instance for each"]);

@@ -2,6 +2,7 @@
 
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
+use wattle_contracts::id::CellName;
 use wattle_contracts::message::{DeliveryStop, MessageId};
 use wattle_contracts::record::QueueLimits;
 
@@ -308,4 +309,43 @@ fn publishing_is_refused_while_the_disk_deletes_none_of_the_messages_that_gave_w
     assert_eq!(accepted.take(20_000).count(), 16_384);
     assert_eq!(office.expired().len(), 16_384);
     office.publish(&[NORTH, SOUTH]).unwrap();
+}
+
+/// All sites are behind an air gap.
+struct Offline;
+
+impl Reach for Offline {
+    fn connected(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn serving(&self, _: &Group) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
+        None
+    }
+
+    fn gap(&self, group: &Group) -> Option<Gap> {
+        let site: CellName = group.site.as_ref()?.value().parse().unwrap();
+        Some(Gap { peer: site.clone(), site, expect: None })
+    }
+}
+
+#[test]
+fn the_loss_of_an_offline_site_is_stored_for_its_next_bundle() {
+    let mut office = Office::with_room_for(4);
+    office.fill(&[SOUTH]);
+    office.outbox.step(at(0), OutboxTime(0), &Offline, &mut Vec::new());
+    office.publish(&[SOUTH, LEDGER]).unwrap();
+
+    let mut actions = Vec::new();
+    office.outbox.step_changed(at(0), OutboxTime(0), &Offline, &mut actions);
+    let is_stored = matches!(
+        actions[..],
+        [Action::Save(_), Action::Settle { sequence: 1, how: Settled::Expired, .. }]
+    );
+    assert!(is_stored, "{actions:?}");
+    assert!(office.status(SOUTH).problem.unwrap().contains("make room"));
 }
