@@ -82,9 +82,9 @@ pub use self::inbox_entry::inbox_entry;
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::log::Logs;
 pub use self::log::{
-    Bodies, BodyQuery, CopiedMessage, LogContext, LogId, LogName, LogOutput, LogTask, LostMessages,
-    MessageOutcome, Order, OrderError, Replay, Routes, SkippedRow, Statements, Ticket,
-    create_log_tables, log_stores, outcome_query, read_outcome,
+    Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogId, LogName, LogOutput,
+    LogTask, LostMessages, MessageOutcome, Order, OrderError, Replay, Routes, SkippedRow,
+    Statements, Ticket, create_log_tables, is_log_holding, log_stores, outcome_query, read_outcome,
 };
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};

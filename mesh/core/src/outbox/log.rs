@@ -19,6 +19,7 @@
 //! The driver calls [`Outbox::open_log`], runs each task of [`Outbox::next_log_task`], and reports its result. It asks again
 //! after a commit, after any other change of the outbox, and at [`Outbox::log_wake_at`].
 
+mod carried;
 mod catch_up;
 mod history;
 mod jobs;
@@ -39,7 +40,9 @@ use wattle_contracts::message::{Group, GroupSite};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_contracts::record::{App, ProviderKind};
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::reasons::Reason;
 
+pub use self::carried::{CarriedQuestion, is_log_holding};
 use self::catch_up::Probe;
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
@@ -74,6 +77,9 @@ const MAX_UNWRITTEN: usize = 2000;
 /// Delay after a failure of the database.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Number of failed writes that a log recognizes as its own. If an earlier one has committed, the log starts again.
+const MAX_FAILED_WRITES: usize = 16;
+
 /// Minimum interval between two reviews of the subscribers.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -103,6 +109,11 @@ pub struct LogName {
 /// An open log. The id is not used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogId(u32);
+
+impl LogId {
+    /// No log has this id.
+    const NONE: Self = Self(0);
+}
 
 /// The subscribers, and the ways to them.
 pub trait Routes: Reach {
@@ -175,6 +186,9 @@ struct Log {
     id: LogId,
     name: LogName,
     load: Load,
+    /// The stored clocks that the database may have if nobody else writes: that of the last write which has succeeded, and of
+    /// those that have failed since. `None` before the first load.
+    clocks: Option<Vec<Option<String>>>,
     /// Whether the database has the tables besides `wattle_outbox`.
     has_tables: bool,
     running: Option<Request>,
@@ -203,9 +217,13 @@ struct Log {
     pruned_at: Option<Time>,
     /// Whether the unclaimed messages wait for the upgrade of older nodes.
     awaits_upgrade: bool,
+    /// The time for two trips to its furthest subscriber across an air gap.
+    two_trips: Duration,
+    /// Whether the last write has found the disk full.
+    is_short_of_space: bool,
 }
 
-/// What a log has yet to read of its stored values.
+/// What a log has yet to read again: everything, or only its [`Usage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Load {
     All,
@@ -349,6 +367,8 @@ impl Outbox {
                 }
                 (Request::Write(changes), Reply::Written(completed)) => {
                     log.has_tables = true;
+                    log.is_short_of_space = false;
+                    log.clocks = Some(vec![changes.values.get(CLOCK).cloned()]);
                     log.usage.add(completed, changes.time);
                     log.jobs.front_mut().into_iter().for_each(Job::written);
                 }
@@ -410,9 +430,7 @@ impl Outbox {
         out: &mut LogOutput,
     ) -> Option<Request> {
         if log.load != Load::Nothing {
-            // Loading replaces the positions, so the newer ones are written first.
-            let write = if log.load == Load::All { log.take_write(cx) } else { None };
-            return write.or(Some(Request::Load));
+            return Some(Request::Load);
         }
 
         if log.needs_review && log.reviewed.is_none_or(|at| cx.now.since(at) >= REVIEW_INTERVAL) {
@@ -446,16 +464,29 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) {
+        let clock = values.get(CLOCK).cloned();
+        let is_known = log.clocks.as_ref().map(|clocks| clocks.contains(&clock));
+        if is_known == Some(false) {
+            // Another node has written meanwhile, or the history is another one. Nothing that this log knows is valid.
+            log.jobs.iter().for_each(|job| self.logs.orders.interrupted(job));
+            self.unlink_all(log);
+            *log = Log::new(log.id, log.name.clone());
+        }
+
         log.has_tables = !values.is_empty();
         log.usage = usage;
         let unclaimed = log.usage.classes.keys().filter(|class| class.is_unclaimed);
         for queue in unclaimed.filter_map(|class| log.queue_of(class)).collect::<Vec<_>>() {
             self.subscriber(log, &queue);
         }
-        if std::mem::replace(&mut log.load, Load::Nothing) == Load::Usage {
+        if std::mem::replace(&mut log.load, Load::Nothing) == Load::All {
+            log.reading.start_again();
+        }
+        if is_known == Some(true) {
             return;
         }
 
+        log.clocks = Some(vec![clock]);
         if let Some(clock) = stored::<StoredClock>(&values, CLOCK) {
             let is_own = clock.node == cx.routes.router().me;
             let passed = if is_own { cx.time.0.saturating_sub(clock.node_time.0) } else { 0 };
@@ -472,7 +503,6 @@ impl Outbox {
             }
         }
 
-        log.reading.start_again();
         log.plan_reclaim();
         self.review(log, cx, out);
     }
@@ -484,6 +514,7 @@ impl Outbox {
         log.follow_subscriptions(cx);
         self.review_loading(log, cx, out);
         log.review_probes(cx);
+        log.review_trips(cx);
         if log.awaits_upgrade && cx.routes.all_read_envelopes() {
             log.awaits_upgrade = false;
             log.plan_reclaim();
@@ -505,6 +536,7 @@ impl Log {
             id,
             name,
             load: Load::All,
+            clocks: None,
             has_tables: false,
             running: None,
             paused_until: Time::ZERO,
@@ -525,6 +557,8 @@ impl Log {
             reviewed: None,
             pruned_at: None,
             awaits_upgrade: false,
+            two_trips: Duration::ZERO,
+            is_short_of_space: false,
         }
     }
 
@@ -539,6 +573,12 @@ impl Log {
 
     /// The write of all changes, if there are any.
     fn take_write(&mut self, cx: LogContext<'_>) -> Option<Request> {
+        // On a full disk, the changes wait for the pages that pruning frees.
+        let prunes = matches!(self.jobs.front(), Some(Job { purpose: Purpose::Prune(_), .. }));
+        if self.is_short_of_space && prunes && self.changes.pruned.is_empty() {
+            return None;
+        }
+
         self.write_at = Time::NEVER;
         self.write_within = None;
         for (queue, subscriber) in &mut self.subscribers {
@@ -558,7 +598,12 @@ impl Log {
 
         let time = self.clock(cx.time);
         let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time };
-        self.changes.values.insert(CLOCK.into(), text(&clock));
+        let clock = text(&clock);
+        if let Some(clocks) = &mut self.clocks {
+            clocks.push(Some(clock.clone()));
+            clocks.drain(1..clocks.len().saturating_sub(MAX_FAILED_WRITES).max(1));
+        }
+        self.changes.values.insert(CLOCK.into(), clock);
         Some(Request::Write(Changes { time, ..std::mem::take(&mut self.changes) }))
     }
 
@@ -591,6 +636,7 @@ impl Log {
                     self.changes = Changes::default();
                 }
                 self.write_at = now;
+                self.is_short_of_space = Reason::DiskFull.matches(&error.why);
                 self.jobs.front_mut().into_iter().for_each(Job::unwritten);
             }
             _ => {}
@@ -605,8 +651,8 @@ impl Log {
             self.paused_until = now.plus(RESULT_DELAY);
         } else {
             self.paused_until = now.plus(RETRY_DELAY);
-            // The database may come back with other rows.
-            self.reading.start_again();
+            // The database may come back with other rows, and a write may have committed although it has failed.
+            self.load = Load::All;
         }
         Err(error)
     }

@@ -385,6 +385,10 @@ impl Queue {
             .map(|entry| entry.tries)
     }
 
+    pub(super) fn subject(&self, sequence: u64) -> Option<Subject> {
+        self.entries.get(sequence).map(|entry| entry.subject.clone())
+    }
+
     /// Whether a handler may have had the message.
     pub(super) fn is_in_doubt(&self, sequence: u64) -> bool {
         self.doubt.contains(&sequence)

@@ -10,7 +10,7 @@ use super::log::lacks_subscription;
 use super::{Gap, LostMessages, Outbox, OutboxTime, Queue, QueueKey};
 
 /// The assumed time between two bundles, if a site declares none.
-const DEFAULT_TRIP: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(super) const DEFAULT_TRIP: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The status of one group's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,18 +2,30 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt as _};
+use tokio::time::timeout;
 use wattle_contracts::bundle::Holding;
 use wattle_contracts::id::CellName;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::{
-    Action, Batch, BatchError, CarriedMessage, Intake, IntakeProblem, PackRequest, Packing, Settled,
+    Action, Batch, BatchError, CarriedMessage, CarriedQuestion, Intake, IntakeProblem, Order,
+    PackRequest, Packing, Settled,
 };
 
 use super::changes::DROP_BATCH;
 use super::counts::one_more;
 use super::{KeptMessage, Messenger};
 use crate::StoreError;
+
+/// Maximum number of questions that one inventory answers.
+const MAX_QUESTIONS: usize = 256;
+
+/// Maximum time for which an inventory waits for an inbox.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum time for which a bundle waits for the logs.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A failure to pack, take or confirm messages. They stay with their publisher.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +54,27 @@ impl Messenger {
     /// The names and positions of the streams that this node has taken on the route of `site`.
     pub fn holdings(&self, site: &CellName) -> Vec<(String, Vec<u8>)> {
         self.outbox().0.holdings(site)
+    }
+
+    /// The logs' questions for the other end of the route of `site`, and the answers to the `questions` from there.
+    pub async fn log_holdings(
+        &self,
+        site: &CellName,
+        questions: Vec<CarriedQuestion>,
+    ) -> Vec<(String, Vec<u8>)> {
+        let answer = async |mut question: CarriedQuestion| loop {
+            let (sending, expected) = (question.sending(&self.reach())?, question.inbox.clone());
+            let answer = question.answer(self.send(&sending).await);
+            if answer.is_some() || question.inbox == expected {
+                return answer;
+            }
+        };
+        let asked =
+            questions.into_iter().take(MAX_QUESTIONS).map(|it| timeout(ANSWER_TIMEOUT, answer(it)));
+        let answers = join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?);
+
+        let reach = self.reach();
+        self.outbox().0.log_questions(site, &reach).into_iter().chain(answers).collect()
     }
 
     /// Number of messages from bundles that wait for a subscriber on this side of the gap.
@@ -126,7 +159,10 @@ impl Messenger {
             let (me, reach) = (self.inner.mesh.first(self.me()), self.reach());
             self.outbox().0.confirm(me, theirs, &reach, &mut actions);
         }
-        self.store_all(actions, true).await
+        self.store_all(actions, true).await?;
+        // The logs may have messages to send again, which the same trip should carry. If they are slow, the next one does.
+        let _ = self.order(&Order::Record, CATCH_UP_TIMEOUT).await;
+        Ok(())
     }
 
     /// Stores the results of `actions`. Handled messages count as acknowledged only if they `are_confirmed`.

@@ -134,7 +134,7 @@ impl Messenger {
         self.inner.wake.notify_one();
     }
 
-    async fn send(&self, sending: &Sending) -> SendOutcome {
+    pub(super) async fn send(&self, sending: &Sending) -> SendOutcome {
         let to = self.inner.mesh.present(sending.node);
         let component = match self.reach().router().destination(sending, to) {
             Ok(component) => component.clone(),

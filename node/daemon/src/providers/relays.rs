@@ -164,15 +164,21 @@ async fn relay(
         if std::mem::take(&mut has_news) {
             read_at = Instant::now() + MIN_READ_INTERVAL;
             match providers.log_names(&store).await {
-                Ok(names) => names.into_iter().for_each(|name| {
-                    let open = || {
-                        (
-                            messenger.open_log(name.clone()),
-                            LogDatabase { providers: Arc::clone(&providers), name: name.clone() },
-                        )
-                    };
-                    logs.entry(name.database.clone()).or_insert_with(open).0.committed();
-                }),
+                Ok(names) => {
+                    logs.retain(|_, (_, open)| names.contains(&open.name));
+                    names.into_iter().for_each(|name| {
+                        let open = || {
+                            (
+                                messenger.open_log(name.clone()),
+                                LogDatabase {
+                                    providers: Arc::clone(&providers),
+                                    name: name.clone(),
+                                },
+                            )
+                        };
+                        logs.entry(name.database.clone()).or_insert_with(open).0.committed();
+                    });
+                }
                 Err(error) => {
                     failure = Some(LogError::Database(error));
                     poll_at = Some(Instant::now() + CHECK_INTERVAL);

@@ -144,3 +144,44 @@ async fn messages_cross_once_and_in_order_whichever_node_has_the_stick_and_when_
     waits(&desk, "chain/tills", 0, "").await;
     becomes(&gap.ship, "chain/shop", BOOKED, "a b c d").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_books_get_what_they_lack_by_stick_and_book_it_once() {
+    let gap = Gap::start(TestMesh::new().await, |up| up).await;
+    gap.trip().await;
+    let manifest = ManifestText::new(MANIFEST).write(&gap.mesh, "chain.toml").await;
+    gap.office.run(&manifest, "chain/office", &gap.office).await;
+    gap.trip().await;
+    gap.ship.sees_running("chain/till", &[&gap.ship]).await;
+    gap.office.verb(["sql", "chain/books", "CREATE TABLE booked (what text)"]).await.ok();
+
+    let carry = async || {
+        bundle(&gap.office, "pack", &gap.stick, &[]).await.ok();
+        bundle(&gap.ship, "sync", &gap.stick, &[]).await.ok();
+        bundle(&gap.office, "sync", &gap.stick, &[]).await.ok();
+    };
+    let sell = async |what: &str, booked: &str| {
+        let script = format!("\"begin; publish sales {}; commit\"", book(what));
+        gap.ship.call("chain/till", "run", &script).await.unwrap();
+        waits(&gap.ship, "chain/books", 1, "hq").await;
+        carry().await;
+        becomes(&gap.office, "chain/books", BOOKED, booked).await;
+        carry().await;
+        becomes(&gap.ship, "chain/shop", "SELECT count(*) FROM wattle_outbox", "0").await;
+    };
+    sell("1", "1").await;
+    let file = gap.mesh.folder().join("books.backup");
+    let file = file.to_str().unwrap();
+    gap.office.verb(["store", "backup", "chain/books", file]).await.ok();
+    sell("2", "1 2").await;
+
+    gap.office.verb(["store", "restore", file, "chain/books", "--replace"]).await.ok();
+    becomes(&gap.office, "chain/books", BOOKED, "1").await;
+    carry().await;
+    becomes(&gap.office, "chain/books", BOOKED, "1 2").await;
+
+    // Nothing is sent a third time.
+    carry().await;
+    becomes(&gap.ship, "chain/shop", "SELECT count(*) FROM wattle_outbox", "0").await;
+    sell("3", "1 2 3").await;
+}

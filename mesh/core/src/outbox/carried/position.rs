@@ -104,6 +104,7 @@ impl Outbox {
         actions: &mut Vec<Action>,
     ) {
         self.find_gaps(reach, actions);
+        let first_action = actions.len();
         let carried = &mut self.carried;
         for (key, queue) in &mut self.queues {
             if key.origin.is_some() && !carried.gaps.contains_key(key) {
@@ -145,5 +146,6 @@ impl Outbox {
                 });
             }
         }
+        self.log_confirmed(theirs, actions.get(first_action..).unwrap_or_default());
     }
 }

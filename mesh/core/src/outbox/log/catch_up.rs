@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use rand::Rng;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::message::{DeliveryStop, Envelope, FromLog, Group, MessageId};
+use wattle_contracts::message::{DeliveryStop, Envelope, FromLog, Group, MessageId, MessageIds};
 use wattle_contracts::wire::reasons::Reason;
 
 use super::jobs::{Job, Purpose};
-use super::store::{Progress, Row, RowKey, State};
-use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY};
+use super::store::{Changes, Progress, Row, RowKey, State};
+use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes};
 use crate::outbox::inbox_entry::inbox_name;
-use crate::outbox::{Action, Outbox, SendOutcome, Sending, backoff};
+use crate::outbox::{Action, Outbox, Reach, SendOutcome, Sending, backoff};
 use crate::time::Time;
 
 /// Interval between probes while nothing changes.
@@ -26,7 +26,7 @@ const MIN_PROBE_DELAY: Duration = Duration::from_millis(500);
 const MAX_PROBE_DELAY: Duration = Duration::from_secs(300);
 
 /// Number of messages from which on a question is asked. Its answer has a digit for each, and must fit into an error.
-const QUESTION_SIZE: usize = 2048;
+pub(super) const QUESTION_SIZE: usize = 2048;
 
 /// The subject under which a question travels.
 const QUESTION_SUBJECT: &str = "wattle.position";
@@ -58,11 +58,61 @@ pub(super) struct CatchUp {
     present: Option<MessageId>,
     /// Number of messages that are sent again.
     reopened: usize,
+    can_ask: bool,
     is_asking: bool,
     has_asked_for_marks: bool,
 }
 
+/// An inbox's answer to a question.
+pub(super) enum Answer {
+    /// Whether it has each of the messages.
+    Has(Vec<(MessageId, bool)>),
+    /// The subscriber has this inbox instead of the expected one.
+    OtherInbox(String),
+}
+
+impl Answer {
+    /// Reads the result of a question for `ids`, unless that has failed.
+    pub(super) fn read(ids: &MessageIds, outcome: SendOutcome) -> Option<Self> {
+        let SendOutcome::Answered(reply) = outcome else { return None };
+        let Some(DeliveryStop::Busy(why)) = reply.stopped else {
+            return (reply.handled > 0)
+                .then(|| Self::Has(ids.iter().map(|id| (id, true)).collect()));
+        };
+        if let Some(inbox) = Reason::OtherInbox.detail_in(&why) {
+            return Some(Self::OtherInbox(inbox.into()));
+        }
+        let digits =
+            Reason::InboxBehind.detail_in(&why).filter(|it| it.len() == ids.iter().count())?;
+        Some(Self::Has(ids.iter().zip(digits.bytes().map(|digit| digit != b'0')).collect()))
+    }
+}
+
+/// The inbox of this name. A subscriber without one gives the empty name.
+pub(super) fn named_inbox(name: &str) -> Option<String> {
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
+/// The delivery by which the log `id` asks the subscriber of `via`, if any of its nodes can be asked.
+pub(super) fn question(id: LogId, via: &Group, log: FromLog, reach: &dyn Reach) -> Option<Sending> {
+    Some(Sending {
+        group: via.clone(),
+        node: reach.serving(via).into_iter().find(|node| reach.reads_envelopes(*node))?,
+        subject: QUESTION_SUBJECT.parse().ok()?,
+        sequences: vec![0],
+        floor: 0,
+        on_behalf: None,
+        envelopes: vec![Envelope { settled_from: None, log: Some(log) }],
+        asks: Some(id),
+    })
+}
+
 impl Probe {
+    /// Stops the probes for a catch-up. Returns false if one may be under way already.
+    pub(super) fn begin(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_busy, true)
+    }
+
     pub(super) fn due(&self) -> Option<Time> {
         self.due.filter(|_| !self.is_busy)
     }
@@ -80,13 +130,43 @@ impl Probe {
 }
 
 impl CatchUp {
-    pub(super) fn visit(&mut self, row: &Row, log: &Log) {
+    /// A catch-up of an inbox that is `lacking` these heads and marks, among them the `heads`.
+    fn new(queue: Group, lacking: Vec<MessageId>, heads: Vec<MessageId>) -> Self {
+        Self {
+            queue,
+            lacking,
+            unseen: heads,
+            candidates: Vec::new(),
+            present: None,
+            reopened: 0,
+            can_ask: true,
+            is_asking: false,
+            has_asked_for_marks: false,
+        }
+    }
+
+    /// Like [`CatchUp::new`], for an inbox that can't be asked, and so gets all retained messages.
+    pub(super) fn unasked(queue: Group, lacking: Vec<MessageId>, heads: Vec<MessageId>) -> Self {
+        Self { can_ask: false, has_asked_for_marks: true, ..Self::new(queue, lacking, heads) }
+    }
+
+    pub(super) fn visit(&mut self, row: &Row, log: &mut Log) {
         let Some(subscriber) = log.subscribers.get(&self.queue) else { return };
         self.unseen.retain(|head| *head != row.key.id());
         let handled = row.progress.get(&self.queue).filter(|progress| {
             progress.state == State::Handled && subscriber.position.is_of(&progress.note)
         });
-        self.candidates.extend(handled.map(|progress| (row.key.clone(), progress.clone())));
+        match handled.map(|progress| (row.key.clone(), progress.clone())) {
+            Some(candidate) if self.can_ask => self.candidates.push(candidate),
+            Some(candidate) => self.reopen(candidate, &mut log.changes),
+            None => {}
+        }
+    }
+
+    fn reopen(&mut self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
+        self.reopened += 1;
+        let again = Progress { state: State::Again, note: String::new(), ..handled };
+        changes.set(&key, self.queue.clone(), Some(again));
     }
 
     /// Asks if it has enough messages, or has `walked` the whole log. Returns whether it waits for an answer, or `None` if no
@@ -116,7 +196,7 @@ impl Log {
     /// Records the inbox that the subscriber of `queue` has named.
     pub(super) fn hear_inbox(&mut self, queue: &Group, inbox: &str) {
         let Some(subscriber) = self.subscribers.get_mut(queue) else { return };
-        subscriber.position.inbox = Some(inbox.to_owned()).filter(|name| !name.is_empty());
+        subscriber.position.inbox = named_inbox(inbox);
         subscriber.has_new_position = true;
         // The inbox may be that of a former group.
         self.needs_review = true;
@@ -134,8 +214,10 @@ impl Log {
         let histories: BTreeMap<String, u64> =
             cx.epochs.fingerprints().map(|(store, print)| (inbox_name(store), print)).collect();
         for queue in queues {
-            let mut nodes =
-                self.asked_for(&queue, cx).map(|via| cx.routes.serving(via)).unwrap_or_default();
+            let mut nodes = self
+                .asked_for(&queue, cx.routes)
+                .map(|via| cx.routes.serving(via))
+                .unwrap_or_default();
             nodes.sort_unstable();
             let Some(subscriber) = self.subscribers.get_mut(&queue) else { continue };
             let history = subscriber.position.inbox.as_ref().and_then(|inbox| histories.get(inbox));
@@ -149,9 +231,12 @@ impl Log {
     }
 
     /// The queue whose subscriber can be asked about `queue`: itself, or a declared one with the same inbox.
-    fn asked_for<'a>(&'a self, queue: &'a Group, cx: LogContext<'_>) -> Option<&'a Group> {
-        let is_declared =
-            |queue: &Group| cx.routes.router().subscriptions.component(queue).is_some();
+    pub(super) fn asked_for<'a>(
+        &'a self,
+        queue: &'a Group,
+        routes: &dyn Routes,
+    ) -> Option<&'a Group> {
+        let is_declared = |queue: &Group| routes.router().subscriptions.component(queue).is_some();
         if is_declared(queue) {
             return Some(queue);
         }
@@ -167,25 +252,13 @@ impl Log {
         ids: impl Iterator<Item = MessageId>,
         cx: LogContext<'_>,
     ) -> Option<Action> {
-        let via = self.asked_for(queue, cx)?;
-        let node =
-            cx.routes.serving(via).into_iter().find(|node| cx.routes.reads_envelopes(*node))?;
         let log = FromLog {
             inbox: self.subscribers.get(queue)?.position.inbox.clone(),
             after: ids.collect(),
             question: Some(queue.clone()),
             ..FromLog::default()
         };
-        Some(Action::Deliver(Sending {
-            group: via.clone(),
-            node,
-            subject: QUESTION_SUBJECT.parse().ok()?,
-            sequences: vec![0],
-            floor: 0,
-            on_behalf: None,
-            envelopes: vec![Envelope { settled_from: None, log: Some(log) }],
-            asks: Some(self.id),
-        }))
+        question(self.id, self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
     }
 
     /// Gives up the catch-up of `queue`. Its heads are unchanged, so a later probe begins another.
@@ -234,34 +307,22 @@ impl Outbox {
         let sent = sending.envelopes.first().and_then(|envelope| envelope.log.as_ref());
         let Some((log, sent)) = self.logs.open.get_mut(&id).zip(sent) else { return };
         let Some(queue) = &sent.question else { return };
-        let (is_done, why) = match outcome {
-            SendOutcome::Answered(reply) => match reply.stopped {
-                Some(DeliveryStop::Busy(why)) => (false, why),
-                _ => (reply.handled > 0, String::new()),
-            },
-            SendOutcome::Lost(_) => (false, String::new()),
+        let answers = match Answer::read(&sent.after, outcome) {
+            Some(Answer::Has(answers)) => Some(answers),
+            Some(Answer::OtherInbox(inbox)) if *queue == sending.group => {
+                log.hear_inbox(queue, &inbox);
+                None
+            }
+            _ => None,
         };
-        if let Some(inbox) = Reason::OtherInbox.detail_in(&why).filter(|_| *queue == sending.group)
-        {
-            log.hear_inbox(queue, inbox);
-        }
-
-        let digits =
-            Reason::InboxBehind.detail_in(&why).filter(|it| it.len() == sent.after.iter().count());
         let Some(subscriber) = log.subscribers.get_mut(queue) else { return };
-        if !is_done && digits.is_none() {
+        let Some(answers) = answers else {
             subscriber.probe.failures = subscriber.probe.failures.saturating_add(1);
             let delay =
                 backoff(subscriber.probe.failures, MIN_PROBE_DELAY, MAX_PROBE_DELAY, random);
             return log.abandon_catch_up(queue, now.plus(delay));
-        }
+        };
         subscriber.probe.failures = 0;
-        let named = sent
-            .after
-            .iter()
-            .zip(digits.unwrap_or_default().bytes().chain(std::iter::repeat(b'1')));
-        let answers: Vec<(MessageId, bool)> =
-            named.map(|(id, digit)| (id, digit != b'0')).collect();
 
         let running = log.jobs.front_mut().and_then(|job| match &mut job.purpose {
             Purpose::CatchUp(catch_up) if catch_up.queue == *queue => Some(catch_up),
@@ -273,16 +334,8 @@ impl Outbox {
             if lacking.is_empty() {
                 return subscriber.probe.end(now.plus(PROBE_INTERVAL));
             }
-            return log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(CatchUp {
-                queue: queue.clone(),
-                unseen: lacking.clone(),
-                lacking,
-                candidates: Vec::new(),
-                present: None,
-                reopened: 0,
-                is_asking: false,
-                has_asked_for_marks: false,
-            }))));
+            let catch_up = CatchUp::new(queue.clone(), lacking.clone(), lacking);
+            return log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(catch_up))));
         };
 
         catch_up.is_asking = false;
@@ -290,13 +343,11 @@ impl Outbox {
         for (id, has) in answers {
             match (candidates.next(), has) {
                 (Some(_), true) => catch_up.present = Some(id),
-                (Some((key, handled)), false) => {
-                    catch_up.reopened += 1;
+                (Some(candidate), false) => {
                     catch_up
                         .lacking
                         .extend(subscriber.position.heads().contains(&id).then_some(id));
-                    let again = Progress { state: State::Again, note: String::new(), ..handled };
-                    log.changes.set(&key, queue.clone(), Some(again));
+                    catch_up.reopen(candidate, &mut log.changes);
                 }
                 (None, false) => catch_up.lacking.push(id),
                 (None, true) => {}

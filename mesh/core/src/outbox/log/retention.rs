@@ -10,7 +10,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::jobs::{Job, Purpose};
 use super::store::{Class, ClassUsage, Row, State, Usage};
 use super::{Log, LogContext, unclaimed_queue, versions};
-use crate::outbox::Outbox;
+use crate::outbox::{Outbox, QueueKey};
 use crate::time::Time;
 
 /// The time for which a handled message stays, unless its provider sets `retain`.
@@ -122,7 +122,16 @@ impl Outbox {
 
     /// Begins to prune a class that exceeds its bounds, unless another job runs.
     pub(super) fn plan_pruning(&self, log: &mut Log, cx: LogContext<'_>) {
-        let mut classes = log.usage.classes.iter().filter(|_| log.jobs.is_empty());
+        if !log.usage.classes.is_empty() {
+            log.backlog = self.backlog_of(log);
+        }
+
+        // On a full disk it goes first, since the other jobs can't write. A catch-up needs what it would delete.
+        let is_exclusive =
+            |job: &Job| matches!(job.purpose, Purpose::Prune(_) | Purpose::CatchUp(_));
+        let may_prune =
+            log.jobs.is_empty() || (log.is_short_of_space && !log.jobs.iter().any(is_exclusive));
+        let mut classes = log.usage.classes.iter().filter(|_| may_prune);
         let due = classes.find(|(class, usage)| self.time_left(log, class, usage, cx).is_zero());
         let Some((class, usage)) = due else { return };
 
@@ -131,7 +140,7 @@ impl Outbox {
             if used > most { used - most + most / u64::from(SLACK) } else { 0 }
         };
         let age = u64::try_from(bounds.age.as_millis()).unwrap_or(u64::MAX);
-        log.jobs.push_back(Job::new(Purpose::Prune(Pruning {
+        log.jobs.push_front(Job::new(Purpose::Prune(Pruning {
             class: class.clone(),
             completed_until: log.clock(cx.time).checked_sub(age),
             excess_messages: excess(usage.messages, bounds.messages),
@@ -139,6 +148,15 @@ impl Outbox {
             is_over: false,
             marks: BTreeMap::new(),
         })));
+    }
+
+    /// The most messages, and bytes, that wait in one queue of `log`.
+    fn backlog_of(&self, log: &Log) -> (u64, u64) {
+        log.subscribers.iter().fold((0, 0), |(messages, bytes), (queue, subscriber)| {
+            let held = self.queues.get(&QueueKey::own(queue.clone()));
+            let (count, size) = held.map_or((0, 0), |held| (held.len(), held.bytes()));
+            (messages.max((count + subscriber.loading.left_out) as u64), bytes.max(size))
+        })
     }
 
     fn time_left(
@@ -174,9 +192,12 @@ impl Outbox {
         // The messages that wait have their part of the space first.
         let (waiting, waiting_bytes) = log.backlog;
         let messages = limits.max_messages.map_or(self.config.max_messages as u64, u64::from);
+        let retained = log.usage.classes.get(class).filter(|_| log.is_short_of_space);
         Bounds {
-            age: retain.map_or(DEFAULT_RETAIN, Duration::from_millis),
-            messages: messages.saturating_sub(waiting),
+            age: retain.map_or(DEFAULT_RETAIN.max(log.two_trips), Duration::from_millis),
+            messages: retained
+                .map_or(u64::MAX, |it| it.messages / 2)
+                .min(messages.saturating_sub(waiting)),
             bytes: limits.max_bytes.unwrap_or(self.config.max_bytes).saturating_sub(waiting_bytes),
         }
     }
