@@ -36,6 +36,11 @@ pub(super) fn parse(
         let why = format!("`{contract}` has no `{key}`; only `wattle:messaging` has a queue");
         return Err(at.error(place, why));
     }
+    if let Some(text) = raw.retain.as_ref().filter(|_| raw.outbox.is_none()) {
+        retain(at, text)?;
+        let why = "only a provider with `outbox` retains handled messages: add `outbox`, or remove `retain`";
+        return Err(at.error(text.span(), why));
+    }
     Ok(QueueLimits {
         keep: raw.keep.as_ref().map(|text| keep(at, text)).transpose()?,
         max_messages: raw.max_messages.as_ref().map(|count| messages(at, count)).transpose()?,
@@ -92,8 +97,11 @@ mod tests {
 
     const OWN: &str = "contract = \"wattle:messaging\"\nsubjects = [\">\"]";
 
+    const DATABASE: &str = "\n[provider.shop]\ncontract = \"wattle:sql\"";
+    const OUTBOX: &str = "outbox = \"shop\"";
+
     fn written(provider: &str, keys: &str) -> Result<String, String> {
-        let text = format!("app = \"shop\"\n[provider.sales]\n{provider}\n{keys}");
+        let text = format!("app = \"shop\"\n[provider.sales]\n{provider}\n{keys}{DATABASE}");
         let parsed = Manifest::parse("app.toml", &text);
         parsed.map(|manifest| manifest.to_string()).map_err(|error| error.to_string())
     }
@@ -105,7 +113,7 @@ mod tests {
                 "keep = \"90d\"\nmax_messages = 1000000\nmax_size = \"2GiB\"\n",
                 "keep = \"until-handled\"\nretain = \"30d\"\n",
             ] {
-                let text = written(provider, keys).unwrap();
+                let text = written(provider, &format!("{keys}{OUTBOX}")).unwrap();
                 assert!(text.contains(keys), "{text}");
             }
         }
@@ -114,7 +122,7 @@ mod tests {
     #[test]
     fn retaining_nothing_is_a_word_or_zero() {
         for none in ["none", "0", "0s", "0d"] {
-            let text = written(OWN, &format!("retain = \"{none}\"")).unwrap();
+            let text = written(OWN, &format!("retain = \"{none}\"\n{OUTBOX}")).unwrap();
             assert!(text.contains("retain = \"none\"\n"), "{text}");
         }
     }
@@ -125,6 +133,7 @@ mod tests {
             (OWN, "keep = \"forever\"", "app.toml:5:8: expected a time such as"),
             (OWN, "keep = \"0\"", "or \"until-handled\""),
             (OWN, "retain = \"forever\"", "app.toml:5:10: expected a time such as"),
+            (OWN, "retain = \"7d\"", "only a provider with `outbox` retains"),
             (OWN, "retain = \"7\"", "or \"none\""),
             (OWN, "retain = \"3661d\"", "at most 3660d"),
             ("contract = \"wattle:sql\"", "retain = \"1d\"", "`wattle:sql` has no `retain`"),

@@ -311,6 +311,7 @@ mod tests {
         let text = |provider: &str, subscription: &str| {
             format!(
                 "{MANIFEST}[provider.news]\ncontract = \"wattle:messaging\"\nsubjects = [\">\"]\n{provider}\n\
+                 outbox = \"db\"\n[provider.db]\ncontract = \"wattle:sql\"\n\
                  [[subscribe]]\ncomponent = \"web\"\nsubjects = [\">\"]\n{subscription}"
             )
         };

@@ -39,7 +39,10 @@ fn app(name: &str, more: &[&str]) -> App {
         app.components.insert(name, ComponentSpec { on: declared.on, per: declared.per, ..blank });
     }
     for (name, declared) in manifest.providers {
-        app.providers.insert(name, ProviderSpec::new(declared.kind));
+        app.providers.insert(
+            name,
+            ProviderSpec { outbox: declared.outbox, ..ProviderSpec::new(declared.kind) },
+        );
     }
     App { subscriptions: manifest.subscriptions, bridges: manifest.bridges, ..app }
 }
@@ -49,7 +52,10 @@ fn list(subjects: &str) -> String {
 }
 
 fn publishes(subjects: &str) -> String {
-    format!("[provider.news]\ncontract = \"wattle:messaging\"\n{}", list(subjects))
+    format!(
+        "[provider.news]\ncontract = \"wattle:messaging\"\noutbox = \"books\"\n{}",
+        list(subjects)
+    )
 }
 
 fn subscribes(component: &str, subjects: &str, keys: &str) -> String {
@@ -81,6 +87,14 @@ fn is_one_with(warnings: &[String], parts: &[&str]) {
 #[track_caller]
 fn is_none(warnings: &[String]) {
     assert!(warnings.is_empty(), "{warnings:#?}");
+}
+
+#[test]
+fn without_an_outbox_the_warning_says_that_new_messages_are_not_kept() {
+    let plain = publishes("sales.>").replace("outbox = \"books\"\n", "");
+    let [before, after] =
+        ["sales.>", "sale.>"].map(|it| app("chain", &[&plain, &subscribes("office", it, "")]));
+    is_one_with(&receiver_warnings(&before, Some(&after), []), &["new messages are not kept"]);
 }
 
 #[test]
