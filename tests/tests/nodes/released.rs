@@ -4,6 +4,7 @@
 
 mod fixtures;
 mod folders;
+mod messages;
 mod mixed;
 mod promises;
 mod store_upgrades;

@@ -27,6 +27,7 @@ on = { role = "till" }
 per = "cell"
 MANIFEST
     sed -Ei -e '/^replicas = 3$/d' -e 's/tax-percent = "19"/tax-percent = { from_site = "tax" }/' \
+        -e '/^inbox = /a attempts = 2' \
         -e "s|^source = \"(\w+)\".*|&\nbuild = \"cp $GUESTS/retail_\1.wasm ../build/\1.wasm\"|" app.toml
     cp "$GUESTS/keeper.wasm" payments/
     printf n >north.key
@@ -60,6 +61,21 @@ sales_are_queued() {
     await '"waiting": ?[1-9]' queued
 }
 
+has_no_unbooked_sales() { await '^0' wattle store sql chain/shop --csv 'SELECT count(*) FROM wattle_outbox'; }
+
+# Adds a message to the outbox of München that the office can't read.
+add_bad_receipt() {
+    wattle store sql chain/shop \
+        "INSERT INTO wattle_outbox VALUES (NULL, 'by-hand', 1, 'sales', 'cell=munchen', 'sales.munchen', x'ff')"
+}
+
+# move_leader SITE: makes the other till the leader of the site's database.
+move_leader() {
+    local follower
+    follower=$(wattle store ls chain --site "$1" | grep -E '^chain/shop .* follower$' | grep -Eo 'munich-1|spare')
+    wattle store mv chain/shop --to "$follower" && echo "$follower"
+}
+
 # has_key SITE LENGTH: waits until the site's secret is the one with that length.
 has_key() { await "some\(\"$2 " wattle app call chain/payments fingerprint '"card-key"' --site "$1"; }
 
@@ -72,14 +88,18 @@ has_replicas() {
 # Waits until the books equal the receipts, and neither `status` nor `doctor` has a warning. The only exception needs
 # action: a shop with one till needs a second for its other replica.
 all_is_well() {
-    difference() { curl -s localhost:8080/office | diff - <(cat "$SCENE"/receipts/*) && echo equal; }
     warnings() {
         wattle status chain 2>&1 | sed -En '/^SITE /,/^$/p; /^warnings/,/^$/p' |
             grep -Ev '^(SITE |$)|^[^ ]+ +(serving|offline) +[0-9]' |
             grep -Ev '^[^ ]+ +serving \(!\) .* 0 +chain/shop has 1 of 2 replicas: it needs more machines$' && return
         wattle doctor && echo none
     }
-    await '^equal$' difference && await '^none$' warnings
+    all_is_booked && await '^none$' warnings
+}
+
+all_is_booked() {
+    difference() { curl -s localhost:8080/office | diff - <(cat "$SCENE"/receipts/*) && echo equal; }
+    await '^equal$' difference
 }
 
 [ ! -e "$SCENE/offset" ] || set_clock "$(<"$SCENE/offset")"
