@@ -34,6 +34,6 @@ pub use provider_files::{
 };
 pub use records::RecordTable;
 pub use replica_logs::{LogNotes, ReplicaLogs, ReplicaName};
-pub use reserve::Reserve;
+pub use reserve::{Reserve, Room};
 pub use snapshot::{BlobSnapshot, FileChanges, StoreWrite};
 pub use stamp::{Stamp, StampMismatch};

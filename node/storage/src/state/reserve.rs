@@ -22,7 +22,7 @@ const COMPACT_FRACTION: u64 = 8;
 
 /// The free and total space of a disk, in bytes.
 #[derive(Debug, Clone, Copy)]
-struct Room {
+pub struct Room {
     free: u64,
     total: u64,
 }
@@ -39,7 +39,13 @@ impl Room {
         MAX_RESERVE_BYTES.min(self.total / RESERVE_FRACTION)
     }
 
-    fn is_nearly_full(&self) -> bool {
+    /// The number of bytes that may still be stored.
+    pub fn left(&self) -> u64 {
+        self.free.saturating_sub(self.kept())
+    }
+
+    /// Whether less than the size of the reserve is left. A write that does not fit then is not to blame.
+    pub fn is_nearly_full(&self) -> bool {
         self.free < self.kept().saturating_mul(2)
     }
 }
@@ -85,8 +91,7 @@ impl Reserve {
 
     /// The number of bytes that may still be stored; `None` if the free space is unknown.
     pub fn left(&self) -> Option<u64> {
-        let room = (self.probe)().ok()?;
-        Some(room.free.saturating_sub(room.kept()))
+        self.room().map(|room| room.left())
     }
 
     /// The free bytes for files that live only as long as a statement. They include half of the reserve, since
@@ -96,15 +101,15 @@ impl Reserve {
         Some(room.free.saturating_sub(room.kept() / 2))
     }
 
-    /// Whether less than the size of the reserve is left beside the reserve. A write that does not fit then is not to blame.
-    pub fn is_nearly_full(&self) -> bool {
-        (self.probe)().is_ok_and(|room| room.is_nearly_full())
+    /// The current space of the disk; `None` if it is unknown.
+    pub fn room(&self) -> Option<Room> {
+        (self.probe)().ok()
     }
 
     /// Whether a file of `size` bytes that was refused is too large, as opposed to the disk being full without it.
     /// `written` bytes of it are on the disk.
     pub fn is_too_large(&self, size: u64, written: u64) -> bool {
-        (self.probe)().is_ok_and(|room| {
+        self.room().is_some_and(|room| {
             let without = Room { free: room.free.saturating_add(written), ..room };
             size > room.kept() && !without.is_nearly_full()
         })

@@ -20,7 +20,7 @@ use wattle_node_storage::state::{Reserve, StoreWrite};
 
 use super::counters::Counters;
 use super::foreign_keys::ForeignKeys;
-use super::quota::heap;
+use super::quota::{Quota, heap};
 use super::replica::View;
 
 /// Timeout of a statement's wait for other writers.
@@ -252,7 +252,9 @@ impl Guarded {
     /// when none is left. Call this before each write.
     pub(super) fn leave_room(&self) -> rusqlite::Result<()> {
         self.state.has_written.store(true, Ordering::Relaxed);
-        let Some(left) = self.reserve.left() else { return Ok(()) };
+        let Some(room) = self.reserve.room() else { return Ok(()) };
+        Quota::note_room(room);
+        let left = room.left();
         // Rounded down to its first eight bits, so that the limits rarely change.
         let left = left & !(u64::MAX.unbounded_shr(left.leading_zeros() + 8));
         let path = self.connection.path().unwrap_or_default();

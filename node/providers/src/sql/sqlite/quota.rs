@@ -9,12 +9,12 @@ pub(super) mod heap;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use wattle_node_storage::state::Reserve;
+use wattle_node_storage::state::{Reserve, Room};
 
 /// Maximum heap of all SQLite connections of one app, in bytes.
 pub(super) const MAX_HEAP: usize = 256 << 20;
@@ -74,6 +74,8 @@ pub(super) struct Quota {
     /// The database's folder, which takes its temporary files too.
     pub(super) folder: PathBuf,
     reserve: Reserve,
+    /// Whether the disk was nearly full when the last write began.
+    was_nearly_full: AtomicBool,
     /// Shared by all connections that have the write-ahead log open.
     wal: Mutex<Weak<FileCharge>>,
     /// Held while the log is emptied. SQLite does not wait for another checkpoint, but fails at once.
@@ -89,15 +91,23 @@ impl Quota {
         let above = |levels| file.ancestors().nth(levels).unwrap_or(file);
         let (app, folder) = (AppUsage::of(above(3)), above(1));
         let reserve = Reserve::of(folder);
-        let (wal, checkpoint) = Default::default();
-        Arc::new(Self { app, folder: folder.to_owned(), reserve, wal, checkpoint })
+        let (was_nearly_full, wal, checkpoint) = Default::default();
+        Arc::new(Self { app, folder: folder.to_owned(), reserve, was_nearly_full, wal, checkpoint })
     }
 
     /// The quota of databases that have no files. It is shared with no other.
     pub(super) fn in_memory() -> Arc<Self> {
         let (app, folder, wal, checkpoint) =
             (Arc::default(), PathBuf::new(), Mutex::default(), Mutex::default());
-        Arc::new(Self { app, reserve: Reserve::of(&folder), folder, wal, checkpoint })
+        let was_nearly_full = AtomicBool::new(false);
+        Arc::new(Self {
+            app,
+            reserve: Reserve::of(&folder),
+            was_nearly_full,
+            folder,
+            wal,
+            checkpoint,
+        })
     }
 
     pub(super) fn enter(self: &Arc<Self>) -> Entered {
@@ -109,10 +119,22 @@ impl Quota {
         CURRENT.try_with(|current| current.borrow().as_ref().map(read)).ok().flatten()
     }
 
-    /// Whether the disk of the database that this thread works for is nearly full. A statement can't cause that on a disk
-    /// with much room, since it gets only half of the free space.
+    /// Records the `room` with which a write to this thread's database begins.
+    pub(super) fn note_room(room: Room) {
+        Self::current(|quota| {
+            quota.was_nearly_full.store(room.is_nearly_full(), Ordering::Relaxed);
+        });
+    }
+
+    /// Whether the disk of this thread's database is nearly full, or was when the write began and its limits were set. A
+    /// statement can't cause that on a disk with much room, since it gets only half of the free space.
     pub(super) fn is_disk_nearly_full() -> bool {
-        Self::current(|quota| quota.reserve.is_nearly_full()).unwrap_or(false)
+        let is_nearly_full = |quota: &Arc<Self>| {
+            // It explains one failure. Later reads are judged by the present.
+            quota.was_nearly_full.swap(false, Ordering::Relaxed)
+                || quota.reserve.room().is_some_and(|room| room.is_nearly_full())
+        };
+        Self::current(is_nearly_full).unwrap_or(false)
     }
 
     /// The charge for the write-ahead log.
