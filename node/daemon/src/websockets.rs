@@ -25,8 +25,8 @@ const MAX_GROUPS: usize = 64;
 /// Maximum size of the queued messages of one app, in bytes. A broadcast counts once.
 const MAX_APP_QUEUE_BYTES: usize = 64 << 20;
 
-/// Maximum size of the large messages that one app is receiving, in bytes.
-const MAX_APP_READ_BYTES: usize = 64 << 20;
+/// Maximum number of connections of one app that are receiving large messages. Further ones wait.
+const MAX_APP_LARGE_READS: usize = 256;
 
 /// Maximum number of concurrent calls for the connections of one app. Further events wait, so that thousands of clients
 /// don't fill the call streams that all apps share.
@@ -42,7 +42,7 @@ pub(crate) struct AppConnections {
     queued_bytes: Arc<AtomicUsize>,
     /// Permits for calls of the app's handlers.
     pub(crate) calls: Semaphore,
-    /// Permits for the bytes of large incoming messages.
+    /// Permits for receiving large messages.
     pub(crate) read_budget: Arc<Semaphore>,
 }
 
@@ -134,7 +134,7 @@ impl WebSocketRegistry {
 impl AppConnections {
     fn new() -> Arc<Self> {
         let calls = Semaphore::new(MAX_APP_CALLS);
-        let read_budget = Arc::new(Semaphore::new(MAX_APP_READ_BYTES));
+        let read_budget = Arc::new(Semaphore::new(MAX_APP_LARGE_READS));
         Arc::new(Self {
             tables: Mutex::default(),
             queued_bytes: Arc::default(),

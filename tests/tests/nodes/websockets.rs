@@ -1,5 +1,6 @@
 //! WebSockets across nodes, apps and sites.
 
+mod backlogs;
 mod bad_clients;
 mod chat;
 mod client;

@@ -17,8 +17,6 @@ pub(crate) enum CloseCause {
     InvalidText,
     TooLarge,
     SlowReader,
-    Flood,
-    ReadBudgetExceeded,
     HandlerFailed,
     HandlerUnavailable,
 }
@@ -36,13 +34,11 @@ impl CloseCause {
             Self::Lost => (1006, "the connection was lost"),
             Self::InvalidText => (1007, "a text message is not valid UTF-8"),
             Self::SlowReader => (1008, "the client reads too slowly"),
-            Self::Flood => (1008, "the client sends faster than its messages are handled"),
             Self::TooLarge => {
                 let reason = format!("a message exceeds {MAX_MESSAGE_BYTES} bytes");
                 return CloseStatus { code: 1009, reason };
             }
             Self::HandlerFailed => (1011, "the component failed; see the app's log"),
-            Self::ReadBudgetExceeded => (1013, "the app is receiving too many large messages"),
             Self::HandlerUnavailable => (1013, "the component is unavailable; try again later"),
         };
         CloseStatus { code, reason: reason.into() }
@@ -52,12 +48,7 @@ impl CloseCause {
     pub(crate) fn is_violation(&self) -> bool {
         matches!(
             self,
-            Self::ProtocolViolation
-                | Self::InvalidText
-                | Self::TooLarge
-                | Self::SlowReader
-                | Self::Flood
-                | Self::ReadBudgetExceeded
+            Self::ProtocolViolation | Self::InvalidText | Self::TooLarge | Self::SlowReader
         )
     }
 }

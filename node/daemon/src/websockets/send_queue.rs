@@ -13,7 +13,10 @@ use wattle_contracts::websocket::{WebSocketError, WebSocketMessage};
 use super::{CloseCause, lock};
 
 /// Maximum size of a queue, in bytes. A client that is further behind is disconnected.
-const MAX_QUEUE_BYTES: usize = 4 << 20;
+const MAX_QUEUE_BYTES: usize = 5 << 20;
+
+/// Size of a queue above which nothing is read from its client, whose messages would cause further replies, in bytes.
+const PAUSE_BYTES: usize = 4 << 20;
 
 /// Size of a queue above which senders yield to its writer, in bytes.
 const BACKLOG_BYTES: usize = 32 << 10;
@@ -126,6 +129,11 @@ impl SendQueue {
     /// Sets the task that the next message or close wakes.
     pub(crate) fn set_writer(&self, writer: Option<&Waker>) {
         lock(&self.0).writer = writer.cloned();
+    }
+
+    /// Whether the client has to read before it may send more.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.bytes() > PAUSE_BYTES
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -1,6 +1,6 @@
-//! Clients that are refused, break the protocol, flood, never read or fall silent.
+//! Clients that are refused, break the protocol, never read or fall silent.
 
-use futures::SinkExt as _;
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_tungstenite::client_async;
@@ -56,14 +56,7 @@ async fn a_bad_client_is_told_why_it_is_closed_and_others_are_served() {
     deaf.send(format!("fill {} 4000 {MAX_MESSAGE_BYTES}", deaf.id)).await;
     assert_eq!(watcher.text().await, "/deaf 1008 the client reads too slowly");
     assert_eq!(deaf.closed().await, "1008 the client reads too slowly");
-
-    let mut flood = Client::open(&node, "one/flood").await;
-    for _ in 0..3000 {
-        flood.stream.feed("sleep 7".into()).await.unwrap();
-    }
-    flood.stream.flush().await.unwrap();
     assert_eq!(neighbour.ask("sleep 0").await, "ok");
-    assert_eq!(flood.closed().await, "1008 the client sends faster than its messages are handled");
 
     eventually("the log has the reasons", PATIENCE, async || {
         let log = node.verb(["logs", "one"]).await.ok();
@@ -94,11 +87,17 @@ async fn unfinished_messages_use_up_only_the_budget_of_their_app() {
         stalled.push(client);
     }
     assert_eq!(idle.ask("sleep 0").await, "ok");
-    idle.send(large.clone()).await;
-    assert_eq!(idle.closed().await, "1013 the app is receiving too many large messages");
+    let large_enough = vec![1_u8; 8 << 10];
+    idle.send(large_enough.clone()).await;
+    assert_eq!(Client::open(&node, "one/").await.ask("sleep 0").await, "ok");
     let mut neighbour = Client::open(&node, "two/").await;
     neighbour.send(large.clone()).await;
     assert_eq!(neighbour.next().await.len(), large.len());
+
+    // The large message has waited for the budget.
+    assert!(idle.stream.next().now_or_never().is_none());
+    stalled.pop();
+    assert_eq!(idle.next().await.len(), large_enough.len());
 }
 
 #[tokio::test]
@@ -108,6 +107,17 @@ async fn an_idle_client_stays_connected_only_while_it_responds_to_pings() {
     apply(&mesh, &node, "one", "").await;
     let mut idle = Client::open(&node, "one/").await.joining("closes").await;
     let _dead = Client::open(&node, "one/dead").await;
-    assert_eq!(idle.text().await, "/dead 1001 the client does not respond to pings");
+    let mut deaf = Client::open(&node, "one/deaf").await;
+    let sending = tokio::spawn(async move {
+        while deaf.stream.send(vec![0_u8; MAX_MESSAGE_BYTES].into()).await.is_ok() {}
+    });
+    let mut closes = [idle.text().await, idle.text().await];
+    closes.sort();
+    let expected = [
+        "/dead 1001 the client does not respond to pings",
+        "/deaf 1008 the client reads too slowly",
+    ];
+    assert_eq!(closes, expected);
+    sending.abort();
     assert_eq!(idle.ask("sleep 0").await, "ok");
 }

@@ -1,7 +1,8 @@
-//! Charges the read buffers of large messages to their app.
+//! Limits the number of an app's connections whose read buffers hold large messages.
 //!
 //! Tungstenite grows its buffer for each frame header, never shrinks it, and does not show what it holds. So the headers
-//! are also followed here, on their way to it.
+//! are also followed here, on their way to it. One permit covers messages of any size: connections that held a part of
+//! the budget and waited for more could block each other for good.
 
 use std::io::{self, Cursor};
 use std::pin::Pin;
@@ -11,11 +12,11 @@ use std::task::{Context, Poll, ready};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, Empty, ReadBuf};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::OpCode;
 use tokio_util::either::Either;
-use wattle_contracts::websocket::MAX_MESSAGE_BYTES;
+use tokio_util::sync::PollSemaphore;
 
 /// Size up to which a message needs no budget, in bytes.
 const FREE_BYTES: usize = 4 << 10;
@@ -23,27 +24,40 @@ const FREE_BYTES: usize = 4 << 10;
 /// Maximum size of a frame header, in bytes.
 const MAX_HEADER_BYTES: usize = 14;
 
-/// A client's socket, whose reads fail with [`io::ErrorKind::OutOfMemory`] if a message exceeds the budget.
+/// A client's socket, whose reads wait at a large message until its app has the budget for it.
 pub(super) struct MeteredSocket {
     socket: Either<TokioIo<Upgraded>, Empty>,
     meter: FrameMeter,
+    budget: PollSemaphore,
+    permit: Option<OwnedSemaphorePermit>,
+    /// The bytes of the read that showed a large message, until there is a permit.
+    withheld: Vec<u8>,
 }
 
 impl MeteredSocket {
-    /// `budget` has one permit for each byte.
     pub(super) fn new(socket: Upgraded, budget: Arc<Semaphore>) -> Self {
-        Self { socket: Either::Left(TokioIo::new(socket)), meter: FrameMeter::new(budget) }
+        Self::over(Either::Left(TokioIo::new(socket)), budget)
+    }
+
+    fn over(socket: Either<TokioIo<Upgraded>, Empty>, budget: Arc<Semaphore>) -> Self {
+        let budget = PollSemaphore::new(budget);
+        Self { socket, meter: FrameMeter::default(), budget, permit: None, withheld: Vec::new() }
+    }
+
+    /// Whether a large message waits for a permit.
+    pub(super) fn awaits_budget(&self) -> bool {
+        self.meter.has_large && self.permit.is_none()
     }
 
     /// Whether a large message was read, and the bytes so far end with a complete message.
     pub(super) fn can_release(&self) -> bool {
-        self.meter.charged > 0 && self.meter.is_between_messages()
+        self.permit.is_some() && self.withheld.is_empty() && self.meter.is_between_messages()
     }
 
-    /// Moves the socket out. The charge stays behind, and ends when this is dropped.
+    /// Moves the socket out. The permit stays behind, and ends when this is dropped.
     pub(super) fn detach(&mut self) -> Self {
         let socket = std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()));
-        Self { socket, meter: FrameMeter::new(Arc::clone(&self.meter.budget)) }
+        Self::over(socket, self.budget.clone_inner())
     }
 
     pub(super) fn into_inner(self) -> impl AsyncRead + AsyncWrite + Unpin {
@@ -57,23 +71,41 @@ impl AsyncRead for MeteredSocket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let start = buffer.filled().len();
-        ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
-        Poll::Ready(self.meter.follow(buffer.filled().get(start..).unwrap_or_default()))
+        if self.withheld.is_empty() {
+            let start = buffer.filled().len();
+            ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
+            let read = buffer.filled().get(start..).unwrap_or_default();
+            self.meter.follow(read);
+            if !self.awaits_budget() {
+                return Poll::Ready(Ok(()));
+            }
+            self.withheld = read.to_vec();
+            buffer.set_filled(start);
+        }
+
+        if self.permit.is_none() {
+            // The budget is never closed.
+            self.permit = ready!(self.budget.poll_acquire(cx));
+        }
+        let count = self.withheld.len().min(buffer.remaining());
+        buffer.put_slice(self.withheld.drain(..count).as_slice());
+        Poll::Ready(Ok(()))
     }
 }
 
+/// Writes to a client that has disconnected are discarded, so that the messages that it sent before are still handled.
+/// Reading reports the end after them.
 impl AsyncWrite for MeteredSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+        Pin::new(&mut self.socket).poll_write(cx, bytes).map(|done| or_if_gone(done, bytes.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+        Pin::new(&mut self.socket).poll_flush(cx).map(|done| or_if_gone(done, ()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -81,10 +113,19 @@ impl AsyncWrite for MeteredSocket {
     }
 }
 
-/// The position in a stream of frames, and the charge for its largest message.
+/// Replaces the error of a write to a client that has disconnected by `success`.
+fn or_if_gone<T>(written: io::Result<T>, success: T) -> io::Result<T> {
+    written.or_else(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => Ok(success),
+        _ => Err(error),
+    })
+}
+
+/// The position in a stream of frames.
+#[derive(Default)]
 struct FrameMeter {
-    budget: Arc<Semaphore>,
-    charged: usize,
+    /// Whether a message has exceeded [`FREE_BYTES`].
+    has_large: bool,
     /// The start of an incomplete header.
     header: Vec<u8>,
     payload_left: usize,
@@ -93,32 +134,27 @@ struct FrameMeter {
 }
 
 impl FrameMeter {
-    fn new(budget: Arc<Semaphore>) -> Self {
-        Self { budget, charged: 0, header: Vec::new(), payload_left: 0, fragments: None }
-    }
-
     fn is_between_messages(&self) -> bool {
         self.header.is_empty() && self.payload_left == 0 && self.fragments.is_none()
     }
 
-    fn follow(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn follow(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let payload = self.payload_left.min(bytes.len());
             self.payload_left -= payload;
-            let used = if payload > 0 { payload } else { self.follow_header(bytes)? };
+            let used = if payload > 0 { payload } else { self.follow_header(bytes) };
             bytes = bytes.get(used..).unwrap_or_default();
         }
-        Ok(())
     }
 
     /// Returns the number of `bytes` that belong to the header.
-    fn follow_header(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    fn follow_header(&mut self, bytes: &[u8]) -> usize {
         let known = self.header.len();
         self.header.extend(bytes.iter().take(MAX_HEADER_BYTES - known));
         let mut cursor = Cursor::new(&self.header);
         // Tungstenite reports an invalid header when it gets there, and reads no further.
         let Ok(Some((header, length))) = FrameHeader::parse(&mut cursor) else {
-            return Ok(bytes.len());
+            return bytes.len();
         };
         let used = cursor.position() as usize - known;
         self.header.clear();
@@ -127,21 +163,8 @@ impl FrameMeter {
         if matches!(header.opcode, OpCode::Data(_)) {
             self.fragments = (!header.is_final).then_some(size);
         }
-        let more = size.min(MAX_MESSAGE_BYTES).saturating_sub(self.charged);
-        if size > FREE_BYTES && more > 0 {
-            self.budget
-                .try_acquire_many(more as u32)
-                .map_err(|_| io::ErrorKind::OutOfMemory)?
-                .forget();
-            self.charged += more;
-        }
-        Ok(used)
-    }
-}
-
-impl Drop for FrameMeter {
-    fn drop(&mut self) {
-        self.budget.add_permits(self.charged);
+        self.has_large |= size > FREE_BYTES;
+        used
     }
 }
 
@@ -156,13 +179,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_largest_message_is_charged_however_it_is_split(
+        fn a_large_message_is_noticed_however_it_is_split(
             messages in vec(vec(0..3000_usize, 1..4), 1..4),
             chunk in 1..40_usize,
             garbage in vec(any::<u8>(), 0..100),
         ) {
-            let budget = Arc::new(Semaphore::new(MAX_MESSAGE_BYTES));
-            let mut meter = FrameMeter::new(Arc::clone(&budget));
+            let mut meter = FrameMeter::default();
             for sizes in &messages {
                 let mut bytes = Vec::new();
                 for (index, size) in sizes.iter().enumerate() {
@@ -176,14 +198,12 @@ mod tests {
                 }
                 for (index, part) in bytes.chunks(chunk).enumerate() {
                     prop_assert_eq!(meter.is_between_messages(), index == 0);
-                    meter.follow(part).unwrap();
+                    meter.follow(part);
                 }
             }
             let largest = messages.iter().map(|sizes| sizes.iter().sum::<usize>()).max();
-            prop_assert_eq!(meter.charged, largest.filter(|size| *size > FREE_BYTES).unwrap_or(0));
-            garbage.chunks(chunk).try_for_each(|part| meter.follow(part)).unwrap();
-            drop(meter);
-            prop_assert_eq!(budget.available_permits(), MAX_MESSAGE_BYTES);
+            prop_assert_eq!(meter.has_large, largest.unwrap() > FREE_BYTES);
+            garbage.chunks(chunk).for_each(|part| meter.follow(part));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::upgrade::OnUpgrade;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::websocket::{WebSocketEvent, WebSocketEventKind};
@@ -26,6 +26,9 @@ const CLOSE_TIMEOUT_AT_STOP: Duration = Duration::from_secs(1);
 /// The first and the longest pause before an event is offered again to an overloaded component.
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Interval at which an event that has waited for long checks whether its connection is closing.
+const CLOSE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An accepted connection.
 pub(super) struct Session {
@@ -88,20 +91,33 @@ impl Session {
         }
     }
 
-    /// Calls the component. An overloaded one has not started the call, so the event waits for it.
+    /// Calls the component. An overloaded one has not started the call, so the event waits for it. Only the events of a
+    /// connection that is closing have a time limit for that.
     async fn deliver(&self, kind: WebSocketEventKind) -> Result<(), CallError> {
-        let Registration { id, app, .. } = &self.registration;
+        let Registration { id, app, queue } = &self.registration;
         let event = WebSocketEvent { connection: (**id).into(), state: self.state.clone(), kind };
         let latest_start = Instant::now() + self.server.timeout;
-        let _permit = timeout_at(latest_start, app.calls.acquire()).await.map_err(|_| {
-            CallError::new(ErrorKind::Overloaded, "the app is busy with its other connections")
-        })?;
+        let is_too_late = || Instant::now() >= latest_start && queue.close_cause().is_some();
+        let give_up = async {
+            sleep_until(latest_start).await;
+            while !is_too_late() {
+                sleep(CLOSE_CHECK_INTERVAL).await;
+            }
+        };
+        let _permit = tokio::select! {
+            biased;
+            permit = app.calls.acquire() => permit,
+            () = give_up => {
+                let why = "the app is busy with its other connections";
+                return Err(CallError::new(ErrorKind::Overloaded, why));
+            }
+        };
+
         let mut backoff = MIN_BACKOFF;
         loop {
-            let now = Instant::now();
-            let context = CallContext::new(Source::Gateway, now + self.server.timeout);
+            let context = CallContext::new(Source::Gateway, Instant::now() + self.server.timeout);
             match self.server.router.websocket_event(context, &self.target, &event).await {
-                Err(error) if error.kind == ErrorKind::Overloaded && now < latest_start => {}
+                Err(error) if error.kind == ErrorKind::Overloaded && !is_too_late() => {}
                 outcome => return outcome.map(drop),
             }
             sleep(backoff).await;

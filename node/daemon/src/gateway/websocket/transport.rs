@@ -1,4 +1,7 @@
-//! The frames to and from one client, with the detection of dead peers and floods.
+//! The frames to and from one client, with the detection of dead peers.
+//!
+//! A client that sends faster than its messages are handled is never closed for that. The gateway stops reading, and TCP
+//! slows the client down.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -29,10 +32,6 @@ const PINGS_PER_TIMEOUT: u32 = 6;
 
 const MIN_PING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A client floods if the gateway does not catch up with it for this long, and for this many messages.
-const MAX_BURST_TIME: Duration = Duration::from_secs(10);
-const MAX_BURST_MESSAGES: u64 = 1000;
-
 /// Number of messages of a burst after which other tasks get the thread.
 const MESSAGES_PER_TURN: u64 = 8;
 
@@ -47,8 +46,8 @@ pub(super) struct ClientTransport<'q> {
     is_ping_due: bool,
     /// The number of ping intervals since the client's last message or pong.
     silent_intervals: u32,
-    /// The start and the number of the messages that were read without waiting.
-    burst: Option<(Instant, u64)>,
+    /// The number of messages that were read without waiting.
+    burst: u64,
 }
 
 impl<'q> ClientTransport<'q> {
@@ -63,7 +62,7 @@ impl<'q> ClientTransport<'q> {
         let period = (idle / PINGS_PER_TIMEOUT).max(MIN_PING_INTERVAL);
         let mut pings = interval_at(Instant::now() + period, period);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { stream, queue, pings, is_ping_due: false, silent_intervals: 0, burst: None }
+        Self { stream, queue, pings, is_ping_due: false, silent_intervals: 0, burst: 0 }
     }
 
     /// Writes queued messages until the client sends one, or the connection begins to close.
@@ -71,10 +70,8 @@ impl<'q> ClientTransport<'q> {
         loop {
             let received = poll_fn(|cx| self.poll_receive(cx)).await?;
             self.silent_intervals = 0;
-            let (since, count) = self.burst.get_or_insert_with(|| (Instant::now(), 0));
-            *count += 1;
-            let is_flood = *count > MAX_BURST_MESSAGES && since.elapsed() > MAX_BURST_TIME;
-            if count.is_multiple_of(MESSAGES_PER_TURN) {
+            self.burst += 1;
+            if self.burst.is_multiple_of(MESSAGES_PER_TURN) {
                 yield_now().await;
             }
             match received {
@@ -86,7 +83,6 @@ impl<'q> ClientTransport<'q> {
                     });
                     self.queue.abort(CloseCause::Client(status));
                 }
-                Ok(_) if is_flood => self.queue.close(CloseCause::Flood),
                 Ok(Message::Text(text)) => return Ok(WebSocketMessage::Text(text.as_str().into())),
                 Ok(Message::Binary(bytes)) => return Ok(WebSocketMessage::Binary(bytes.to_vec())),
                 Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_)) => {}
@@ -143,16 +139,30 @@ impl<'q> ClientTransport<'q> {
         if let Some(cause) = self.queue.close_cause() {
             return Poll::Ready(Err(cause));
         }
+
+        let is_silent = self.silent_intervals > PINGS_PER_TIMEOUT;
+        if self.queue.is_nearly_full() {
+            // Writing is under way, and wakes this task.
+            return if is_silent {
+                Poll::Ready(Ok(Err(CloseCause::SlowReader)))
+            } else {
+                Poll::Pending
+            };
+        }
+
         Poll::Ready(Ok(match self.stream.poll_next_unpin(cx) {
             Poll::Ready(Some(received)) => received.map_err(|error| cause_of(&error)),
             Poll::Ready(None) => Err(CloseCause::Lost),
             // Tokio makes a busy task yield, even if there is more to read.
             Poll::Pending if !coop::has_budget_remaining() => return Poll::Pending,
-            Poll::Pending if self.silent_intervals > PINGS_PER_TIMEOUT => {
-                Err(CloseCause::Unresponsive)
+            // The client's pongs are behind the message that waits.
+            Poll::Pending if self.stream.get_ref().awaits_budget() => {
+                self.silent_intervals = 0;
+                return Poll::Pending;
             }
+            Poll::Pending if is_silent => Err(CloseCause::Unresponsive),
             Poll::Pending => {
-                self.burst = None;
+                self.burst = 0;
                 self.release_buffers(cx);
                 return Poll::Pending;
             }
@@ -199,9 +209,6 @@ impl<'q> ClientTransport<'q> {
 fn cause_of(error: &Error) -> CloseCause {
     match error {
         Error::Capacity(_) => CloseCause::TooLarge,
-        Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {
-            CloseCause::ReadBudgetExceeded
-        }
         Error::Utf8(_) => CloseCause::InvalidText,
         Error::WriteBufferFull(_) => CloseCause::SlowReader,
         Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => CloseCause::Lost,
