@@ -2,6 +2,7 @@
 //!
 //! Each is validated once, when it is parsed.
 
+mod broker_name;
 mod config;
 mod contract;
 mod fingerprint;
@@ -13,6 +14,7 @@ mod site_name;
 mod subject;
 pub mod topic_level;
 
+pub use broker_name::BrokerName;
 pub use config::ConfigName;
 pub use contract::ContractId;
 pub use fingerprint::Fingerprint;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::{IdError, shown_as_text, topic_level};
 
 /// The longest subject or pattern, in bytes.
-const MAX_LENGTH: usize = 255;
+pub(super) const MAX_LENGTH: usize = 255;
 /// The maximum number of tokens in a subject or pattern.
-const MAX_TOKENS: usize = 16;
+pub(super) const MAX_TOKENS: usize = 16;
 
 /// The subject of a message: `orders.eu.placed`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,6 +22,12 @@ pub struct Subject(Arc<str>);
 pub struct SubjectPattern(Arc<str>);
 
 impl Subject {
+    /// Wraps a text that is a subject by construction.
+    pub(super) fn from_valid(text: &str) -> Self {
+        debug_assert_eq!(check_subject(text), Ok(()));
+        Self(text.into())
+    }
+
     /// The subject as text.
     pub fn as_str(&self) -> &str {
         &self.0

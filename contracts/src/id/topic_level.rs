@@ -1,4 +1,4 @@
-//! The escape that turns any level of an MQTT topic into a token of a subject.
+//! The escape that turns any level of an MQTT topic, or of another broker's name, into a token of a subject.
 //!
 //! A level that is not a valid token is escaped: `x--`, followed by the level with every byte other than a
 //! letter, a digit or `-` written as `_` and two upper-case hex digits. So `spBv1.0` is `x--spBv1_2E0`. Only
@@ -8,7 +8,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-const PREFIX: &str = "x--";
+/// The start of every escape.
+pub const PREFIX: &str = "x--";
 
 /// The level that `token` stands for.
 pub fn level(token: &str) -> Cow<'_, str> {
@@ -21,18 +22,21 @@ pub fn token(level: &str) -> Cow<'_, str> {
 }
 
 fn needs_escape(level: &str) -> bool {
-    level.is_empty()
-        || !level.bytes().all(|byte| is_literal(byte) || byte == b'_')
-        || unescape(level).is_some()
+    !is_token(level) || unescape(level).is_some()
+}
+
+/// Whether `level` is a valid token of a subject.
+pub(super) fn is_token(level: &str) -> bool {
+    !level.is_empty() && level.bytes().all(|byte| is_literal(byte) || byte == b'_')
 }
 
 fn is_literal(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-'
 }
 
-fn escape(level: &str) -> String {
+pub(super) fn escape(level: impl AsRef<[u8]>) -> String {
     let mut token = String::from(PREFIX);
-    for byte in level.bytes() {
+    for &byte in level.as_ref() {
         if is_literal(byte) {
             token.push(char::from(byte));
         } else {

@@ -54,6 +54,7 @@ mod status;
 mod stranded;
 mod subscriptions;
 mod transactional;
+mod unfit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -97,6 +98,7 @@ pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
 pub use self::stranded::receiver_warnings;
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 pub use self::transactional::OutboxWriter;
+pub use self::unfit::{MAX_DELIVERED_BODY, Unfit};
 use super::time::Time;
 
 /// Estimated disk overhead of a message besides its body and its subject, in bytes.

@@ -18,6 +18,7 @@ mod send;
 mod sites;
 mod store;
 mod traces;
+mod unfit;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

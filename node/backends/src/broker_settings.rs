@@ -78,19 +78,29 @@ impl Scheme {
     }
 
     /// The servers that are set for `provider`.
+    #[cfg(any(feature = "mqtt", feature = "nats"))]
     pub(crate) fn set(
         &self,
         provider: &ComponentId,
         settings: &Settings,
     ) -> Result<Vec<Server>, SettingsError> {
-        let urls = settings.get(URL).ok_or_else(|| {
+        let urls = self.urls(provider, settings)?;
+        self.servers(urls).map_err(|why| SettingsError::invalid_of(URL, provider, why))
+    }
+
+    /// The setting `url` of `provider`.
+    pub(crate) fn urls<'a>(
+        &self,
+        provider: &ComponentId,
+        settings: &'a Settings,
+    ) -> Result<&'a str, SettingsError> {
+        settings.get(URL).map(String::as_str).ok_or_else(|| {
             SettingsError::Incomplete(format!(
                 "`{provider}` has no broker URL: add settings = {{ url = \"{}://HOST:{}\" }} to \
                  it in the manifest, or run: wattle secret put {provider} url",
                 self.plain.0, self.plain.1
             ))
-        })?;
-        self.servers(urls).map_err(|why| SettingsError::invalid_of(URL, provider, why))
+        })
     }
 }
 

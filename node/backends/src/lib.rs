@@ -44,6 +44,7 @@ mod tls;
 
 pub use self::catalog::is_known_to_0_2;
 pub use self::registry::{
-    Preflight, check_setting, check_site_settings, has_escape, kind_named, kind_of, preflight,
+    Preflight, check_setting, check_site_settings, has_escape, has_vhost_in_url, kind_named,
+    kind_of, preflight,
 };
 pub use self::shared_data::{can_share_data, shared_data_warnings};

@@ -1,7 +1,7 @@
 //! The backends of `wattle:messaging`.
 
 #[cfg(feature = "amqp")]
-mod amqp;
+pub(crate) mod amqp;
 #[cfg(feature = "mqtt")]
 pub(crate) mod mqtt;
 #[cfg(feature = "nats")]

@@ -108,6 +108,17 @@ pub fn has_escape(backend: &Backend, pattern: &SubjectPattern) -> bool {
     false
 }
 
+/// Whether the URL of `backend` names a virtual host, which Wattle 0.3 refuses.
+#[cfg_attr(not(feature = "amqp"), allow(unused_variables, reason = "only AMQP has virtual hosts"))]
+pub fn has_vhost_in_url(backend: &Backend) -> bool {
+    #[cfg(feature = "amqp")]
+    if backend.name == messaging::amqp::KIND.name {
+        let urls = backend.settings.get(crate::broker_settings::URL);
+        return urls.is_some_and(|urls| messaging::amqp::names_vhost(urls));
+    }
+    false
+}
+
 /// The kinds in this build that serve the contract of `backend`.
 fn kinds_serving(backend: &Backend) -> &'static [Kind] {
     ContractEntry::of(backend).map_or(&[], |contract| contract.kinds)

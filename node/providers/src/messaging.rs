@@ -81,9 +81,11 @@ pub struct Session {
 pub struct Incoming {
     /// Its subject or topic on the broker.
     pub name: String,
-    /// Its subject in the mesh. Without one, the node acknowledges, drops and counts the message.
-    pub subject: Option<Subject>,
-    /// The payload as the broker delivered it.
+    /// Its subject in the mesh, as [`BrokerName`](wattle_contracts::id::BrokerName) derives it from the name.
+    pub subject: Subject,
+    /// Whether the subject lacks a part of the name. The node parks such a message, or drops a live one.
+    pub is_shortened: bool,
+    /// The payload as the broker delivered it. The node parks a durable message that is too large.
     pub body: Bytes,
     /// The mesh whose bridge published it.
     pub mark: Option<String>,

@@ -100,13 +100,17 @@ impl Connected {
         let _ = self.served.await;
     }
 
+    async fn next_incoming(&mut self) -> Incoming {
+        timeout(PATIENCE, self.received.recv()).await.unwrap().unwrap()
+    }
+
     /// Receives and acknowledges the next message.
     async fn next(&mut self) -> (String, Bytes, Option<String>) {
-        let next = timeout(PATIENCE, self.received.recv()).await.unwrap().unwrap();
+        let next = self.next_incoming().await;
         if let Some(acknowledge) = next.acknowledge {
             acknowledge.await;
         }
-        (next.subject.unwrap().to_string(), next.body, next.mark)
+        (next.subject.to_string(), next.body, next.mark)
     }
 }
 

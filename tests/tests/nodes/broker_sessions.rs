@@ -2,6 +2,8 @@
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use wattle_contracts::id::BrokerName;
+use wattle_mesh_core::outbox::MAX_DELIVERED_BODY;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::requirement::programs;
@@ -111,18 +113,106 @@ async fn a_burst_waits_for_a_slow_subscriber_and_drops_are_counted() {
     .await;
 
     // MQTT's `state/#` also matches `state`.
-    broker.publish(DURABLE, &[("state/large", &"x".repeat(600_000)), ("state", "on")]).await;
-    let metrics = eventually("both are dropped", PATIENCE, async || {
+    let deep = format!("state{}", "/a".repeat(16));
+    let large = "x".repeat(600_000);
+    broker.publish(RETAINED, &[("state/large", &large), (&deep, "on"), ("state", "on")]).await;
+    let metrics = eventually("all three are dropped", PATIENCE, async || {
         let metrics = node.metrics().await;
-        holds(metrics.counter("messages_dropped") == 2, &metrics).map(|()| metrics)
+        holds(metrics.counter("messages_dropped") == 3, &metrics).map(|()| metrics)
     })
     .await;
-    for reason in ["too_large", "unsubscribed"] {
+    for reason in ["too_large", "invalid_subject", "unsubscribed"] {
         let name = format!("messages_dropped{{provider=\"messages/news\",reason=\"{reason}\"}}");
         assert_eq!(metrics.counter(&name), 1);
     }
     assert_eq!(metrics.counter("messages_live_lost"), 0);
     node.has_logged("dropped a message from a broker").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_durable_message_that_cannot_be_delivered_is_parked_and_holds_up_no_other() {
+    let name = "a_durable_message_that_cannot_be_delivered_is_parked_and_holds_up_no_other";
+    if !programs(name, &["mosquitto", "mosquitto_passwd"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let broker = Mosquitto::start(&mesh, "secret").await;
+    let (mut a, b) = (mesh.node("a").start().await, mesh.node("b").start().await);
+    meet(&[&a, &b], PATIENCE).await;
+    let (on_a, on_b) = ("on = { name = \"a\" }", "on = { name = \"b\" }");
+    let manifest = |provider: &str, ledger| {
+        broker.manifest("hall.>", provider, ledger).on("provider.book", "b")
+    };
+    a.apply(&manifest(on_a, on_b).write(&mesh, "app.toml").await).await.ok();
+    is_connected(&a, &a).await;
+
+    // The ledger records such a body as `x`.
+    let body = |size: usize| format!("large {}1", "0".repeat(size - "large 1".len()));
+    let deep = format!("hall{}", "/a".repeat(16));
+    let messages = [
+        ("hall/camera", &*body(2_000_000)),
+        (&deep, "deep"),
+        ("hall/camera", &body(MAX_DELIVERED_BODY)),
+        ("hall/camera", "after"),
+    ];
+    broker.publish(DURABLE, &messages).await;
+    has(&b, "messages", &["hall.camera after", "hall.camera x"]).await;
+
+    // A message that exceeds its provider's whole queue would wait for room forever.
+    let small_queue = format!("{on_a}\nmax_size = \"100KiB\"");
+    a.apply(&manifest(&small_queue, on_a).write(&mesh, "app.toml").await).await.ok();
+    broker.publish(DURABLE, &[("hall/scan", &body(200_000)), ("hall/scan", "after")]).await;
+    has(&b, "messages", &["hall.camera after", "hall.camera x", "hall.scan after"]).await;
+
+    // After a crash, the broker could repeat the last messages.
+    assert!(a.stop(PATIENCE).await.success());
+    a.restart().await;
+    let parked = a.verb(["message", "outbox", "parked", "--here"]).await.ok();
+    for why in ["has 2000000 bytes", &deep, "raise the provider's `max_size`"] {
+        assert_eq!(parked.matches(why).count(), 1, "{why}: {parked}");
+    }
+
+    // The subscriber is on this node now, so no frame limits the size.
+    let said = a.verb(["message", "outbox", "retry", "messages", "--here"]).await.ok();
+    assert!(said.starts_with("3 of"), "{said}");
+    let shortened = BrokerName::of_topic(&deep).subject;
+    let all = [
+        &*format!("{shortened} deep"),
+        "hall.camera after",
+        "hall.camera x",
+        "hall.camera x",
+        "hall.scan after",
+        "hall.scan x",
+    ];
+    has(&b, "messages", &all).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_wait_at_the_broker_while_there_is_no_room_to_park_one() {
+    let name = "messages_wait_at_the_broker_while_there_is_no_room_to_park_one";
+    if !programs(name, &["mosquitto", "mosquitto_passwd"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let broker = Mosquitto::start(&mesh, "secret").await;
+    let node = mesh.node("a").args(["--outbox-size", "1"]).start().await;
+    node.apply(&broker.manifest("hall.>", "", "").write(&mesh, "app.toml").await).await.ok();
+    is_connected(&node, &node).await;
+
+    let large = "x".repeat(2_000_000);
+    let messages = [("hall/a", &*large), ("hall/a", "1"), ("hall/a", &large), ("hall/a", "2")];
+    broker.publish(DURABLE, &messages).await;
+    eventually("the provider shows as failing", PATIENCE, async || {
+        let apps = node.verb(["apps"]).await.ok();
+        let parked = node.verb(["message", "outbox", "parked"]).await.ok();
+        holds(apps.contains("no room to park") && parked.contains("2000000"), apps + &parked)
+    })
+    .await;
+    has(&node, "messages", &["hall.a 1"]).await;
+
+    node.verb(["message", "outbox", "drop", "messages"]).await.ok();
+    has(&node, "messages", &["hall.a 1", "hall.a 2"]).await;
+    is_connected(&node, &node).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

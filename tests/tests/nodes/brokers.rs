@@ -119,18 +119,19 @@ async fn components_publish_and_handle_over_brokers_as_in_the_mesh() {
     let bridge = ManifestText::new(format!(
         "app = \"gate\"\n[provider.broker]\ncontract = \"wattle:messaging\"\n{on_nats}\n\
          [[bridge]]\nto = \"broker\"\nsubjects = [\"stock.>\"]\n\
-         [[bridge]]\nfrom = \"broker\"\nsubjects = [\"stock.>\"]\n"
+         [[bridge]]\nfrom = \"broker\"\nsubjects = [\"stock.>\", \"stock.x--a_20b\"]\n"
     ));
-    node.apply(&bridge.write(&mesh, "gate.toml").await).await.ok();
+    let said = node.apply(&bridge.write(&mesh, "gate.toml").await).await.ok();
+    assert!(said.contains("takes `x--a_20b` in `stock.x--a_20b` literally"), "{said}");
     node.verb(["publish", "stock.a", "inside", "--durable"]).await.ok();
     eventually("it is in the stream", PATIENCE, async || {
         let messages = kept.info().await.unwrap().state.messages;
         holds(messages == 5, messages)
     })
     .await;
-    context.publish("stock.b", "outside".into()).await.unwrap().await.unwrap();
+    context.publish("stock.müller", "outside".into()).await.unwrap().await.unwrap();
     let texts = ["notes.a one", "notes.a two", "notes.b.c three", "notes.d four"];
-    let texts = [&texts[..], &["stock.a inside", "stock.b outside"]].concat();
+    let texts = [&texts[..], &["stock.a inside", "stock.x--m_C3_BCller outside"]].concat();
     has(&node, "own", &texts).await;
     assert_eq!(kept.info().await.unwrap().state.messages, 6);
 }

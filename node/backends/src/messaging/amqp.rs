@@ -6,12 +6,14 @@
 //! messages go to another.
 
 mod binding;
+mod deliveries;
 mod error;
 mod problems;
 mod publisher;
 mod session;
 mod topology;
 mod transport;
+mod url;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,6 +34,8 @@ use wattle_node_providers::messaging::{Broker, NotPublished, Outgoing, Session};
 use self::error::AmqpError;
 use self::publisher::Publisher;
 use self::transport::AmqpLink;
+use self::url::Urls;
+pub(crate) use self::url::names_vhost;
 use crate::broker_settings::{PASSWORD, SET_PASSWORD, SET_USERNAME, Scheme, Server, URL, USERNAME};
 use crate::registry::MESSAGING;
 use crate::tls::{CERTIFICATE, SET_AUTHORITY, SET_CERTIFICATE, SET_KEY, tls_if};
@@ -40,7 +44,7 @@ pub(crate) const KIND: Kind = Kind {
     name: "amqp",
     contract: MESSAGING,
     settings: &[
-        Setting { name: URL, check: |urls| SCHEME.servers(urls).map(drop) },
+        Setting { name: URL, check: |urls| Urls::parse(urls).map(drop) },
         SET_USERNAME,
         SET_PASSWORD,
         SET_AUTHORITY,
@@ -140,15 +144,23 @@ impl Amqp {
             let value = settings.get(name).map_or(default, String::as_str);
             short(value).map_err(|why| SettingsError::invalid_of(name, provider, why))
         };
-        let (servers, exchange) =
-            (SCHEME.set(provider, settings)?, name(EXCHANGE, DEFAULT_EXCHANGE)?);
+        let urls = Urls::parse(SCHEME.urls(provider, settings)?);
+        let Urls { servers, vhost: in_url } =
+            urls.map_err(|why| SettingsError::invalid_of(URL, provider, why))?;
+        let vhost = name(VHOST, in_url.as_deref().unwrap_or(DEFAULT_VHOST))?.as_str().to_owned();
+        if in_url.is_some_and(|in_url| in_url != vhost) {
+            let why = format!("`{URL}` names another virtual host: remove one of the two");
+            return Err(SettingsError::invalid_of(VHOST, provider, InvalidValue::malformed(why)));
+        }
+
+        let exchange = name(EXCHANGE, DEFAULT_EXCHANGE)?;
         Ok(Self {
             tls: tls_if(servers.iter().any(|server| server.is_encrypted), settings)?.map(Arc::new),
             servers,
             sessions: AtomicUsize::default(),
             login: Login::of(settings)
                 .map_err(|why| SettingsError::unusable(format!("`{provider}`"), why))?,
-            vhost: name(VHOST, DEFAULT_VHOST)?.as_str().to_owned(),
+            vhost,
             exchanges: Mutex::new(BTreeSet::from([exchange.clone()])),
             exchange,
             open: Mutex::default(),

@@ -1,4 +1,4 @@
-//! `wattle:messaging` on NATS, whose subjects are the mesh's.
+//! `wattle:messaging` on NATS, whose subjects are the mesh's. Invalid tokens of incoming ones are escaped.
 //!
 //! Durable messages need JetStream: outgoing ones any stream that takes their subject, and incoming ones the stream of the
 //! setting `stream`. Without that setting, incoming messages are live. All nodes that serve a provider are connected, and
@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{BrokerName, ComponentId};
 use wattle_contracts::message::{MessageRequestError, RequestFailure};
 use wattle_node_providers::backends::{Kind, Service, Setting, Settings};
 use wattle_node_providers::error::{BackendError, InvalidValue, SettingsError};
@@ -127,14 +127,8 @@ fn incoming(message: async_nats::Message, acknowledge: Option<BoxFuture<'static,
     let headers = message.headers.as_ref();
     let mark = headers.and_then(|headers| headers.get(MARK)).map(|mark| mark.as_str().to_owned());
     let name = message.subject.to_string();
-    Incoming {
-        subject: name.parse().ok(),
-        name,
-        body: message.payload,
-        mark,
-        acknowledge,
-        reply: None,
-    }
+    let BrokerName { subject, is_shortened } = BrokerName::of_dotted(&name);
+    Incoming { name, subject, is_shortened, body: message.payload, mark, acknowledge, reply: None }
 }
 
 impl Broker for Nats {

@@ -1,6 +1,6 @@
 //! One connection to a NATS server.
 //!
-//! The server reports a denied operation as an error of the connection, and the library lets the request time out. Here it
+//! The server reports a denied operation as an error of the connection, and never responds to it. Here such a request
 //! fails at once, as it does when the connection ends.
 
 use std::collections::HashMap;
@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_nats::jetstream::response::Response;
-use async_nats::{Client, Event, HeaderMap, Request, RequestErrorKind, ServerError, Subscriber};
+use async_nats::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::{Mutex, MutexGuard};
@@ -18,7 +18,9 @@ use tokio::sync::broadcast::{self, error::RecvError, error::TryRecvError};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::client::{Client, Subscriber};
 use super::error::{Error, PermissionViolation};
+use super::link::NatsLink;
 
 /// Timeout of a request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,8 +32,8 @@ const DENIAL_MEMORY: Duration = Duration::from_secs(5);
 /// Maximum number of denials that are remembered, and that wait for a listener.
 const MAX_DENIALS: usize = 256;
 
-/// The state that the library's events update.
-pub(crate) struct Events {
+/// The errors and the end of a connection.
+pub(super) struct Events {
     /// The servers, for the log.
     at: String,
     ended: CancellationToken,
@@ -42,7 +44,7 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn new(at: String) -> Self {
+    fn new(at: String) -> Self {
         Self {
             at,
             ended: CancellationToken::new(),
@@ -52,17 +54,12 @@ impl Events {
         }
     }
 
-    pub(crate) fn handle(&self, event: Event) {
-        match event {
-            Event::Disconnected | Event::Closed => self.end("closed, or silent for too long"),
-            Event::ServerError(ServerError::Other(text)) => match PermissionViolation::parse(&text)
-            {
-                Some(denial) => self.deny(denial),
-                // Such as an expired JWT, or too many subscriptions.
-                None => self.end(&text),
-            },
-            Event::ServerError(error) => self.end(&error.to_string()),
-            _ => {}
+    /// Handles an `-ERR` of the server.
+    pub(super) fn handle_error(&self, text: &str) {
+        match PermissionViolation::parse(text) {
+            Some(denial) => self.deny(denial),
+            // Such as an expired JWT, or too many subscriptions.
+            None => self.end(text),
         }
     }
 
@@ -76,13 +73,13 @@ impl Events {
             }
         }
         let _ = self.denials.send(denial.clone());
-        // The library subscribes to responses only once, so no later request would get one.
+        // The client subscribes to responses only once, so no later request would get one.
         if denies_responses(&denial) {
             self.end(&denial.to_string());
         }
     }
 
-    fn end(&self, reason: &str) {
+    pub(super) fn end(&self, reason: &str) {
         self.reason.get_or_init(|| reason.to_owned());
         self.ended.cancel();
     }
@@ -139,9 +136,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(client: Client, events: Arc<Events>, domain: Option<&str>) -> Self {
+    /// `at` names the servers, for the log.
+    pub(super) fn new(link: NatsLink, at: String, domain: Option<&str>) -> Self {
+        let events = Arc::new(Events::new(at));
         let domain = domain.map(|domain| format!("$JS.{domain}.API.").into());
-        Self { client: Arc::new(client), events, domain }
+        Self { client: Client::start(link, Arc::clone(&events)), events, domain }
     }
 
     /// The prefix that routes a subject to the configured JetStream domain.
@@ -178,15 +177,14 @@ impl Connection {
     }
 
     /// Subscribes to `pattern` as a member of a queue group.
-    pub(crate) async fn join(&self, pattern: &str, group: &str) -> Result<Subscriber, Error> {
-        let subscribed = self.client.queue_subscribe(pattern.to_owned(), group.to_owned());
-        subscribed.await.map_err(|_| self.lost())
+    pub(crate) fn join(&self, pattern: &str, group: &str) -> Result<Subscriber, Error> {
+        self.client.subscribe(pattern, Some(group))
     }
 
     /// Subscribes to a new inbox.
-    pub(crate) async fn inbox(&self) -> Result<(String, Subscriber), Error> {
+    pub(crate) fn inbox(&self) -> Result<(String, Subscriber), Error> {
         let inbox = self.client.new_inbox();
-        let subscriber = self.client.subscribe(inbox.clone()).await.map_err(|_| self.lost())?;
+        let subscriber = self.client.subscribe(&inbox, None)?;
         Ok((inbox, subscriber))
     }
 
@@ -197,21 +195,20 @@ impl Connection {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<(), Error> {
-        let (subject, size) = (subject.to_owned(), body.len());
-        let sent = async {
-            if headers.is_empty() {
-                self.client.publish(subject, body).await
-            } else {
-                self.client.publish_with_headers(subject, headers, body).await
-            }
-        };
+        self.queue(subject, None, &headers, &body).await
+    }
+
+    async fn queue(
+        &self,
+        subject: &str,
+        reply: Option<&str>,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Result<(), Error> {
         tokio::select! {
             biased;
             error = self.ended() => Err(error),
-            sent = sent => sent.map_err(|error| match error.kind() {
-                async_nats::PublishErrorKind::MaxPayloadExceeded => self.too_large(size),
-                _ => self.lost(),
-            }),
+            queued = self.client.publish(subject, reply, headers, body) => queued,
             () = sleep(REQUEST_TIMEOUT) => Err(Error::Timeout(REQUEST_TIMEOUT)),
         }
     }
@@ -224,9 +221,7 @@ impl Connection {
         inbox: &str,
         request: serde_json::Value,
     ) -> Result<(), Error> {
-        let body = request.to_string().into();
-        let sent = self.client.publish_with_reply(subject.to_owned(), inbox.to_owned(), body);
-        sent.await.map_err(|_| self.lost())
+        self.queue(subject, Some(inbox), &HeaderMap::new(), request.to_string().as_bytes()).await
     }
 
     /// Sends a request to JetStream, and decodes the response.
@@ -237,7 +232,9 @@ impl Connection {
         body: Bytes,
         timeout: Duration,
     ) -> Result<T, Error> {
-        match serde_json::from_slice(&self.exchange(subject, None, headers, body, timeout).await?) {
+        let response =
+            self.exchange(subject, |this| this.client.expect_reply(), headers, body, timeout);
+        match serde_json::from_slice(&response.await?) {
             Ok(Response::Ok(value)) => Ok(value),
             Ok(Response::Err { error }) => Err(Error::JetStream(error)),
             Err(_) => Err(Error::Unexpected(format!(
@@ -246,8 +243,8 @@ impl Connection {
         }
     }
 
-    /// Sends a request to other clients, and returns the body of the first reply. It has an inbox of its own, because
-    /// the library's shared one never forgets a request that got no reply.
+    /// Sends a request to other clients, and returns the body of the first reply. It has an inbox of its own, whose
+    /// denial does not end the connection.
     pub(crate) async fn request_bytes(
         &self,
         subject: &str,
@@ -255,13 +252,14 @@ impl Connection {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Error> {
-        self.exchange(subject, Some(self.client.new_inbox()), headers, body, timeout).await
+        self.exchange(subject, Self::inbox, headers, body, timeout).await
     }
 
+    /// Sends a request, and returns the first reply to the subject that `inbox` opens.
     async fn exchange(
         &self,
         subject: &str,
-        inbox: Option<String>,
+        inbox: fn(&Self) -> Result<(String, Subscriber), Error>,
         headers: HeaderMap,
         body: Bytes,
         timeout: Duration,
@@ -269,33 +267,27 @@ impl Connection {
         if self.has_ended() {
             return Err(self.lost());
         }
-        let (mut denials, size) = (self.denials(), body.len());
-        let mut request = Request::new().timeout(None).payload(body);
-        if !headers.is_empty() {
-            request = request.headers(headers);
-        }
-        if let Some(inbox) = inbox.clone() {
-            request = request.inbox(inbox);
-        }
+        let mut denials = self.denials();
+        let (inbox, mut replies) = inbox(self)?;
         let is_denied = |denial: &PermissionViolation| match denial {
             PermissionViolation::Publish(denied) => denied == subject,
-            PermissionViolation::Subscribe(denied) => {
-                denies_responses(denial) || Some(denied) == inbox.as_ref()
-            }
+            PermissionViolation::Subscribe(denied) => denies_responses(denial) || *denied == inbox,
+        };
+        let response = async {
+            self.client.publish(subject, Some(&inbox), &headers, &body).await?;
+            replies.next().await.ok_or_else(|| self.lost())
         };
         let response = tokio::select! {
             biased;
-            response = self.client.send_request(subject.to_owned(), request) => response,
+            response = response => response?,
             denial = denials.next(is_denied) => return Err(Error::Denied(denial)),
             error = self.ended() => return Err(error),
             () = sleep(timeout) => return Err(Error::Timeout(timeout)),
         };
-        let response = response.map_err(|error| match error.kind() {
-            RequestErrorKind::NoResponders => Error::NoResponders,
-            RequestErrorKind::MaxPayloadExceeded => self.too_large(size),
-            _ => self.lost(),
-        })?;
-        Ok(response.payload)
+        match response.status {
+            Some(StatusCode::NO_RESPONDERS) => Err(Error::NoResponders),
+            _ => Ok(response.payload),
+        }
     }
 
     /// Calls an `operation` of JetStream's API.
@@ -310,10 +302,10 @@ impl Connection {
 
     /// Waits, for a bounded time, until the server has processed everything sent so far, and its denials have arrived.
     ///
-    /// The library's `flush` only writes to the socket, so this sends a message to itself. A denial of that is as good.
+    /// This sends a message to itself. A denial of that is as good.
     pub(crate) async fn round_trip(&self) -> Result<(), Error> {
         let mut denials = self.denials();
-        let (inbox, mut echo) = self.inbox().await?;
+        let (inbox, mut echo) = self.inbox()?;
         let mut headers = HeaderMap::new();
         headers.insert(PROBE, "1");
         self.send(&inbox, headers, Bytes::new()).await?;
@@ -324,12 +316,6 @@ impl Connection {
             // A backlog on a slow line delays the echo. Pings detect a dead connection.
             () = sleep(REQUEST_TIMEOUT) => {}
         }
-        // Denials pass through another task of the library.
-        tokio::task::yield_now().await;
         Ok(())
-    }
-
-    fn too_large(&self, size: usize) -> Error {
-        Error::TooLarge { size, most: self.client.max_payload() }
     }
 }

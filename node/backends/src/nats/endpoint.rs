@@ -1,19 +1,22 @@
 //! The settings that both contracts share: servers, login, TLS and JetStream domain.
 
 use std::fmt::Display;
-use std::future::ready;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{AuthError, ConnectErrorKind, ConnectOptions, ServerAddr};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
 use rustls::ClientConfig;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
 use wattle_contracts::id::ComponentId;
 use wattle_node_providers::backends::{Setting, Settings};
 use wattle_node_providers::error::{BackendError, InvalidValue, SettingsError};
 
-use super::connection::{Connection, Events};
+use super::connection::Connection;
 use super::error::Error;
+use super::link::NatsLink;
 use super::login::Login;
 use crate::broker_settings::{Scheme, Server, URL, named};
 use crate::tls::{AUTHORITY, CERTIFICATE, tls};
@@ -27,16 +30,14 @@ const DOMAIN: &str = "domain";
 
 /// Timeout for connecting to one server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval of pings to a silent server. The connection ends after three intervals of silence.
-const PING_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The servers of a provider, and its login there.
 pub(crate) struct Endpoint {
-    servers: Vec<ServerAddr>,
+    servers: Vec<Server>,
     /// The servers, for errors.
     at: String,
-    login: Arc<Login>,
-    tls: ClientConfig,
+    login: Login,
+    tls: Arc<ClientConfig>,
     /// A NATS server may offer TLS under a `nats://` URL, so TLS settings make it mandatory there.
     requires_tls: bool,
     domain: Option<String>,
@@ -55,11 +56,6 @@ fn check_domain(name: &str) -> Result<(), InvalidValue> {
 impl Endpoint {
     pub(crate) fn new(provider: &ComponentId, settings: &Settings) -> Result<Self, SettingsError> {
         let servers = SCHEME.set(provider, settings)?;
-        let address = |server: &Server| {
-            let scheme = if server.is_encrypted { SCHEME.encrypted.0 } else { SCHEME.plain.0 };
-            let address = format!("{scheme}://{server}").parse::<ServerAddr>();
-            address.map_err(|error| SettingsError::unusable(server, error))
-        };
         let domain = settings.get(DOMAIN).cloned();
         if let Some(domain) = &domain {
             check_domain(domain).map_err(|why| SettingsError::invalid(DOMAIN, why))?;
@@ -67,10 +63,10 @@ impl Endpoint {
         let login = Login::new(settings)
             .map_err(|why| SettingsError::unusable(format!("the login of `{provider}`"), why))?;
         Ok(Self {
-            servers: servers.iter().map(address).collect::<Result<_, SettingsError>>()?,
             at: named(&servers),
-            login: Arc::new(login),
-            tls: tls(settings)?,
+            servers,
+            login,
+            tls: Arc::new(tls(settings)?),
             requires_tls: settings.contains_key(AUTHORITY) || settings.contains_key(CERTIFICATE),
             domain,
         })
@@ -90,48 +86,35 @@ impl Endpoint {
         format!("NATS at {}", self.at)
     }
 
-    /// Opens a connection that never reconnects: the caller replaces it when it has ended.
+    /// Opens a connection that never reconnects: the caller replaces it when it has ended. The servers are tried in random
+    /// order, which spreads the nodes among them.
     pub(crate) async fn connect(&self) -> Result<Connection, Error> {
-        let events = Arc::new(Events::new(self.at.clone()));
-        let has_connected = Arc::new(AtomicBool::new(false));
-        let login_error = Arc::new(OnceLock::new());
-        let log_in = {
-            let login = Arc::clone(&self.login);
-            let (has_connected, error) = (Arc::clone(&has_connected), Arc::clone(&login_error));
-            move |nonce: Vec<u8>| {
-                // The library's reconnection can't be switched off. It would send queued writes that the caller has
-                // already been told failed, possibly after newer ones.
-                ready(if has_connected.load(Ordering::Relaxed) {
-                    Err(AuthError::new("this connection has been replaced"))
-                } else {
-                    login.respond(&nonce).map_err(|why| AuthError::new(error.get_or_init(|| why)))
-                })
+        let mut servers: Vec<&Server> = self.servers.iter().collect();
+        servers.shuffle(&mut SmallRng::from_os_rng());
+
+        let mut failure = Error::Connect("its name has no address".into());
+        for server in servers {
+            let addresses = match lookup_host((server.host.as_str(), server.port)).await {
+                Ok(addresses) => addresses,
+                Err(error) => {
+                    failure = Error::Connect(error.to_string());
+                    continue;
+                }
+            };
+            let requires_tls = self.requires_tls || server.is_encrypted;
+            for address in addresses {
+                let link = NatsLink::open(server, address, &self.tls, requires_tls, &self.login);
+                failure = match timeout(CONNECT_TIMEOUT, link).await {
+                    Ok(Ok(link)) => {
+                        return Ok(Connection::new(link, self.at.clone(), self.domain.as_deref()));
+                    }
+                    // The other servers have the same users.
+                    Ok(Err(refusal @ Error::Login(_))) => return Err(refusal),
+                    Ok(Err(error)) => error,
+                    Err(_) => Error::Connect(format!("timed out after {CONNECT_TIMEOUT:?}")),
+                };
             }
-        };
-        let listener = Arc::clone(&events);
-        let options = ConnectOptions::with_auth_callback(log_in)
-            .name("wattle")
-            .connection_timeout(CONNECT_TIMEOUT)
-            .ping_interval(PING_INTERVAL)
-            .max_reconnects(self.servers.len())
-            .tls_client_config(self.tls.clone())
-            .require_tls(self.requires_tls)
-            .event_callback(move |event| {
-                listener.handle(event);
-                ready(())
-            });
-        let client = options.connect(self.servers.clone()).await.map_err(|error| {
-            match (login_error.get(), error.kind()) {
-                (Some(why), _) => Error::Login(why.to_string()),
-                (None, ConnectErrorKind::AuthorizationViolation) => Error::Login(
-                    "the login was refused (authorization violation): check the \
-                     provider's user and secrets"
-                        .into(),
-                ),
-                (None, _) => Error::Connect(error.to_string()),
-            }
-        })?;
-        has_connected.store(true, Ordering::Relaxed);
-        Ok(Connection::new(client, events, self.domain.as_deref()))
+        }
+        Err(failure)
     }
 }

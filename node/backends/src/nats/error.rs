@@ -29,6 +29,8 @@ pub(crate) enum Error {
         "a message of {size} bytes is too large: with its headers, it exceeds the server's `max_payload` of {most} bytes"
     )]
     TooLarge { size: usize, most: usize },
+    #[error("{0:?} is empty or has white space, and can't be a subject")]
+    BadSubject(String),
     #[error(transparent)]
     JetStream(jetstream::Error),
     #[error("unexpected response: {0}")]
@@ -50,7 +52,7 @@ impl Error {
             _ if self.is_outage() => BackendError::Unreachable,
             _ if self.is(ErrorCode::STREAM_NOT_FOUND) => BackendError::Misconfigured,
             Self::NoResponders => BackendError::Misconfigured,
-            Self::TooLarge { .. } => BackendError::Rejected,
+            Self::TooLarge { .. } | Self::BadSubject(_) => BackendError::Rejected,
             Self::Unexpected(_) => BackendError::Protocol,
             _ => BackendError::Other,
         }
@@ -69,9 +71,11 @@ impl Error {
             _ if self.is(ErrorCode::JETSTREAM_NOT_ENABLED_FOR_ACCOUNT) => false,
             // As in HTTP: too many requests, or a server error.
             Self::JetStream(error) => error.code() == 429 || error.code() >= 500,
-            Self::NoResponders | Self::Denied(_) | Self::TooLarge { .. } | Self::Unexpected(_) => {
-                false
-            }
+            Self::NoResponders
+            | Self::Denied(_)
+            | Self::TooLarge { .. }
+            | Self::BadSubject(_)
+            | Self::Unexpected(_) => false,
         }
     }
 }

@@ -181,9 +181,10 @@ impl Deployer {
                 }
                 check_site_settings(&manifest.site, name, &declared.kind)
                     .map_err(|error| error.to_string())?;
-                self.check_escapes(&manifest, name).await.map_err(|error| error.to_string())?;
+                let escapes = self.check_escapes(&manifest, name).await;
+                let escapes = escapes.map_err(|error| error.to_string())?;
                 let checked = self.check_provider_settings(&id, &declared.kind).await;
-                checked.map_err(|error| error.to_string())
+                checked.map(|notes| [escapes, notes].concat()).map_err(|error| error.to_string())
             };
             notes.extend(checked.await.map_err(|why| ApplyError::Provider {
                 file: request.file.clone(),

@@ -1,15 +1,16 @@
 //! Refuses settings and secrets of providers that nothing reads, on this node or on older members of the mesh.
 
-use wattle_contracts::id::{ComponentId, LocalName, NodeId, SubjectPattern};
+use wattle_contracts::id::{ComponentId, LocalName, NodeId, SubjectPattern, topic_level};
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::{App, ConfigKey, ProviderKind};
+use wattle_contracts::record::{App, Backend, ConfigKey, ProviderKind};
 use wattle_contracts::wire;
-use wattle_node_backends::{has_escape, is_known_to_0_2, kind_named};
+use wattle_node_backends::{has_escape, has_vhost_in_url, is_known_to_0_2, kind_named};
 use wattle_node_base::change_error::Notes;
 use wattle_node_providers::backends;
 
 use super::Deployer;
 use super::apply::listed;
+use super::release_gate::ReleaseError;
 
 /// A setting or secret of a provider that would have no effect.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +33,8 @@ pub(crate) enum SettingError {
          them, or revoke those that are gone for good", listed(.nodes)
     )]
     EscapeTooNew { pattern: SubjectPattern, nodes: Vec<NodeId> },
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
 }
 
 impl Deployer {
@@ -77,6 +80,10 @@ impl Deployer {
             notes.push(format!("once this version runs, {error}"));
         }
         if let ProviderKind::Backend(backend) = kind {
+            if has_vhost_in_url(backend) {
+                self.check_members_read(wire::RELEASE_0_4, "a virtual host in the URL needs")
+                    .await?;
+            }
             for name in backend.settings.keys() {
                 self.check_members_know(kind, name).await?;
             }
@@ -88,27 +95,32 @@ impl Deployer {
     }
 
     /// Refuses patterns with escaped topics while the mesh has members of Wattle 0.2, which would use other topics.
+    /// Returns a note for each pattern with an escape that its broker takes literally.
     pub(super) async fn check_escapes(
         &self,
         manifest: &Manifest,
         provider: &LocalName,
-    ) -> Result<(), SettingError> {
+    ) -> Result<Notes, SettingError> {
         let kind = manifest.providers.get(provider).map(|declared| &declared.kind);
         let (Some(ProviderKind::Backend(backend)), Some(mesh)) = (kind, self.state.mesh()) else {
-            return Ok(());
+            return Ok(Notes::new());
         };
         let subscriptions =
             manifest.subscriptions.iter().filter(|spec| spec.provider.as_ref() == Some(provider));
         let bridges = manifest.bridges.iter().filter(|spec| spec.provider == *provider);
         let subscribed = subscriptions.flat_map(|spec| &spec.subjects);
         let patterns: Vec<_> = subscribed.chain(bridges.flat_map(|spec| &spec.subjects)).collect();
-        let Some(pattern) =
-            patterns.into_iter().find(|pattern| has_escape(backend, pattern)).cloned()
-        else {
-            return Ok(());
+        let Some(&pattern) = patterns.iter().find(|pattern| has_escape(backend, pattern)) else {
+            return Ok(patterns
+                .into_iter()
+                .filter_map(|one| literal_escape(backend, one))
+                .collect());
         };
         let nodes = mesh.behind_once_reported(wire::RELEASE_0_3).await;
-        if nodes.is_empty() { Ok(()) } else { Err(SettingError::EscapeTooNew { pattern, nodes }) }
+        if nodes.is_empty() {
+            return Ok(Notes::new());
+        }
+        Err(SettingError::EscapeTooNew { pattern: pattern.clone(), nodes })
     }
 
     /// The provider as it runs here, and as an update declares it.
@@ -141,6 +153,19 @@ impl Deployer {
         }
         Err(SettingError::TooNew { name: name.to_owned(), backend: backend.name.clone(), nodes })
     }
+}
+
+/// The note for a pattern that looks as if it matched a name that is escaped on its way into the mesh.
+fn literal_escape(backend: &Backend, pattern: &SubjectPattern) -> Option<String> {
+    let is_literal = ["amqp", "nats"].contains(&backend.name.as_str());
+    let token = pattern.as_str().split('.').find(|token| token.starts_with(topic_level::PREFIX));
+    token.filter(|_| is_literal).map(|token| {
+        format!(
+            "the backend `{}` takes `{token}` in `{pattern}` literally: to receive the names that are \
+             escaped to it, write `*` in its place",
+            backend.name
+        )
+    })
 }
 
 fn check_is_read(kind: &ProviderKind, secret: &ConfigKey) -> Result<(), SettingError> {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use wattle_contracts::id::Subject;
+use tokio::time::Instant;
+use wattle_contracts::id::BrokerName;
 use wattle_provider::messages::{Received, Request as Messages};
-use wattle_provider::protocol::Request;
+use wattle_provider::protocol::{MAX_DATA, Request};
 
 use crate::backends::processes::client::{Client, Failure};
 use crate::error::BackendError;
@@ -16,6 +17,10 @@ use crate::messaging::{Broker, DropReason, Incoming, NotPublished, Outgoing, Ses
 /// Maximum time for which a program waits for a message before it responds that there is none. Draining waits for this
 /// too.
 const MAX_WAIT: Duration = Duration::from_secs(1);
+/// Time for which a message that the program can't pass on is reported, unless its broker offers it again.
+const LEFT_REPORT_TIME: Duration = Duration::from_secs(300);
+/// Pause after such a message, which the broker may offer again at once.
+const LEFT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Client {
     /// Subscribes, and forwards the program's messages until that fails.
@@ -33,9 +38,26 @@ impl Client {
         connected();
         let (subscription, connection) = (session.number, session.connection());
         let wait = u64::try_from(MAX_WAIT.min(self.time() / 2).as_millis()).unwrap_or_default();
+        let mut left_at = None;
         loop {
+            if left_at.take_if(|at: &mut Instant| at.elapsed() > LEFT_REPORT_TIME).is_some() {
+                report.set_left_at_broker(None);
+            }
+
             let receive = Request::Messages(Messages::Receive { subscription, wait });
-            let (answer, body) = session.ask(receive, Vec::new()).await?;
+            let (answer, body) = match session.ask(receive, Vec::new()).await {
+                // A new subscription would get the same message first.
+                Err(Failure::Answered { kind: Some(kind), .. }) if kind == "too-large" => {
+                    report.set_left_at_broker(Some(format!(
+                        "a message exceeds the {MAX_DATA} bytes that a process can pass on, and is not \
+                         acknowledged: remove it at the broker"
+                    )));
+                    left_at = Some(Instant::now());
+                    tokio::time::sleep(LEFT_PAUSE).await;
+                    continue;
+                }
+                answered => answered?,
+            };
             let Some(Received { subject: name, mark, receipt }) = answer.message else { continue };
             let acknowledge = receipt.map(|receipt| {
                 let (connection, time) = (Arc::clone(&connection), self.time());
@@ -45,10 +67,9 @@ impl Client {
                     _ = tokio::time::timeout(time, connection.ask_at_once(request, &[])).await;
                 }) as BoxFuture<'static, ()>
             });
-            let subject: Option<Subject> = name.parse().ok();
+            let BrokerName { subject, is_shortened } = BrokerName::of_dotted(&name);
             // A program need not implement subject patterns, so filter here.
-            let is_other = |subject: &Subject| !patterns.iter().any(|one| one.matches(subject));
-            if subject.as_ref().is_some_and(is_other) {
+            if !patterns.iter().any(|pattern| pattern.matches(&subject)) {
                 // A provider that only publishes would count its own messages.
                 if !patterns.is_empty() {
                     report.dropped(DropReason::Unsubscribed, &name);
@@ -58,8 +79,9 @@ impl Client {
                 }
                 continue;
             }
+            let body = body.into();
             let message =
-                Incoming { name, subject, body: body.into(), mark, acknowledge, reply: None };
+                Incoming { name, subject, is_shortened, body, mark, acknowledge, reply: None };
             if incoming.send(message).await.is_err() {
                 return Ok(BackendError::Other("this node accepts no more messages".into()));
             }

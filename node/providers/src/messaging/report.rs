@@ -8,9 +8,9 @@ use tokio::sync::watch;
 /// The reason for dropping a broker's message on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DropReason {
-    /// Its name on the broker is not a valid subject.
+    /// It is a live message, and its name on the broker is too long for a subject.
     InvalidSubject,
-    /// Its body exceeds the mesh's limit.
+    /// It is a live message, and its body exceeds the mesh's limit.
     TooLarge,
     /// It matches no pattern of the manifest.
     Unsubscribed,
@@ -53,6 +53,7 @@ struct State {
     dropped: [AtomicU64; DropReason::ALL.len()],
     problem: watch::Sender<Option<String>>,
     secrets_problem: watch::Sender<Option<String>>,
+    left_at_broker: watch::Sender<Option<String>>,
 }
 
 impl SessionReporter {
@@ -97,9 +98,26 @@ impl SessionReporter {
         self.0.secrets_problem.send_replace(problem.clone()) != problem
     }
 
+    /// Sets or clears the reason why a durable message stays at the broker, unacknowledged, until an operator acts.
+    pub fn set_left_at_broker(&self, why: Option<String>) {
+        let is_new = self
+            .0
+            .left_at_broker
+            .send_if_modified(|known| std::mem::replace(known, why.clone()) != why);
+        if is_new && let Some(why) = why {
+            tracing::warn!(provider = %self.0.provider, why, "a message stays at its broker");
+        }
+    }
+
+    /// Watches the reason of [`SessionReporter::set_left_at_broker`].
+    pub fn left_at_broker(&self) -> watch::Receiver<Option<String>> {
+        self.0.left_at_broker.subscribe()
+    }
+
     /// The reason to show a connected provider as failing, if there is one.
     pub fn failure(&self) -> Option<String> {
-        self.0.problem.borrow().clone().or_else(|| self.0.secrets_problem.borrow().clone())
+        let State { problem, secrets_problem, left_at_broker, .. } = &*self.0;
+        [problem, secrets_problem, left_at_broker].iter().find_map(|why| why.borrow().clone())
     }
 
     /// Watches the session's problem.

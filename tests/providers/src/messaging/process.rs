@@ -32,6 +32,26 @@ async fn a_process_passes_the_conformance_suite() {
     answers(&*ours).await;
     let why = open("shop/stranger", "wrong").check().await.unwrap_err().to_string();
     assert!(why.contains("WRONGPASS") && !why.contains("wrong"), "{why}");
+    odd_messages_end_no_session(&server, &ours).await;
     conforms("a process: `broker.py`, on Redis", &mut server, ours, other).await;
     processes.ended(PATIENCE).await;
+}
+
+async fn odd_messages_end_no_session(server: &Server, ours: &Arc<dyn Broker>) {
+    let mut connected = Connected::new(ours, "wattle_odd", &["odd.>"]).await;
+    let url = format!("redis://:secret@127.0.0.1:{}", server.port());
+    let mut redis =
+        redis::Client::open(url).unwrap().get_multiplexed_async_connection().await.unwrap();
+    for (subject, size) in [("odd.sku/12", 2 << 20), ("odd.huge", 17 << 20), ("odd.last", 1)] {
+        let mut add = redis::cmd("XADD");
+        add.arg(&["wattle", "*", "subject", subject, "body"]).arg(vec![0_u8; size]);
+        add.exec_async(&mut redis).await.unwrap();
+    }
+
+    let (subject, body, _) = connected.next().await;
+    assert_eq!((&*subject, body.len()), ("odd.x--sku_2F12", 2 << 20));
+    assert_eq!(connected.next().await.0, "odd.last");
+    let why = connected.report.failure().unwrap();
+    assert!(why.contains("remove it at the broker"), "{why}");
+    connected.close().await;
 }

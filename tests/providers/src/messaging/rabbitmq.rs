@@ -1,5 +1,7 @@
 //! AMQP, on RabbitMQ.
 
+mod publisher;
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,6 +12,7 @@ use lapin::{Channel, Connection, ConnectionProperties};
 use serde_json::json;
 use wattle_tests::authority::TestAuthority;
 
+use self::publisher::{RawPublisher, long, short};
 use super::subscriptions::{durable, received, refused_subscription_is_reported};
 use super::*;
 use crate::backends::AMQP;
@@ -126,12 +129,12 @@ fn erlang_command(script: &str, folder: &Path, epmd: &Server) -> Command {
 
 fn definitions() -> String {
     let users = ["shop", TestAuthority::CLIENT_NAME];
-    let permissions = users.map(
-        |user| json!({"user": user, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}),
+    let permissions = [(users[0], "/"), (users[1], "/"), (users[0], "north shop")].map(
+        |(user, vhost)| json!({"user": user, "vhost": vhost, "configure": ".*", "write": ".*", "read": ".*"}),
     );
     let allowed = "^(?!denied)";
     let definitions = json!({
-        "vhosts": [{"name": "/"}],
+        "vhosts": [{"name": "/"}, {"name": "north shop"}],
         "users": users.map(|name| json!({"name": name, "password": "secret", "tags": ""})),
         "permissions": permissions,
         "topic_permissions": [{"user": users[1], "vhost": "/", "exchange": "goods", "write": allowed, "read": allowed}],
@@ -163,6 +166,9 @@ async fn rabbitmq_passes_the_conformance_suite() {
     bindings_to_a_former_exchange_are_removed(&rabbitmq, &*other).await;
     message_that_no_queue_keeps_is_refused(&rabbitmq, &*other).await;
     deleted_queue_and_exchange_are_created_again(&rabbitmq).await;
+    any_routing_key_and_any_properties_arrive(&rabbitmq).await;
+    wildcards_on_a_direct_exchange_are_reported(&rabbitmq).await;
+    a_url_may_name_the_virtual_host(&rabbitmq, &*other).await;
     publisher.close().await;
     permissions_and_alarms_are_reported_until_they_end(&rabbitmq, &encrypted(url, &tls)).await;
     conforms("`amqp`: RabbitMQ", &mut rabbitmq.server, ours, other).await;
@@ -225,6 +231,73 @@ async fn deleted_queue_and_exchange_are_created_again(rabbitmq: &RabbitMq) {
     let mut connected = Connected::new(&ours, NAME, &["a"]).await;
     ours.publish(durable("a", "again")).await.unwrap();
     assert_eq!(received(&mut connected, &*ours, &["a"]).await, ["again"]);
+}
+
+async fn any_routing_key_and_any_properties_arrive(rabbitmq: &RabbitMq) {
+    // The flags of properties, and the delivery mode.
+    const PLAIN: &[u8] = &[0x10, 0, 2];
+    let binary = short(b"\x9f\x1c\x22\xe0");
+    let with_headers = |table: &[u8]| [vec![0x30, 0], long(table), vec![2]].concat();
+    let nested =
+        (0..200).fold(Vec::new(), |inner, _| [short(b"a"), vec![b'F'], long(&inner)].concat());
+    let messages: [(&[u8], Vec<u8>, &str); 8] = [
+        ("odd.müller".as_bytes(), PLAIN.into(), "odd.x--m_C3_BCller"),
+        (b"odd.m\xfcller", PLAIN.into(), "odd.x--m_FCller"),
+        (b"odd.sku/12..*", PLAIN.into(), "odd.x--sku_2F12.x--.x--_2A"),
+        // A content type and a correlation id.
+        (b"odd.id", [&[0x94, 0][..], &binary, &[2], &binary].concat(), "odd.id"),
+        (b"odd.name", with_headers(&[&binary[..], b"V"].concat()), "odd.name"),
+        (b"odd.nested", with_headers(&nested), "odd.nested"),
+        (
+            b"odd.huge",
+            with_headers(&[short(b"a"), vec![b'S'], long(&[0xFF; 130_000])].concat()),
+            "odd.huge",
+        ),
+        (b"odd.last", PLAIN.into(), "odd.last"),
+    ];
+
+    let mut connected = Connected::new(&rabbitmq.client("goods"), "wattle_odd", &["odd.>"]).await;
+    let mut publisher = RawPublisher::connect(rabbitmq.plain_port).await;
+    for (key, properties, subject) in messages {
+        publisher.publish(key, &properties, b"body").await;
+        let message = connected.next_incoming().await;
+        assert_eq!((message.subject.as_str(), &*message.body), (subject, &b"body"[..]));
+        message.acknowledge.unwrap().await;
+    }
+
+    let key = format!("odd.{}", "ü".repeat(125));
+    publisher.publish(key.as_bytes(), &[0, 0], b"live").await;
+    let message = connected.next_incoming().await;
+    assert!(message.is_shortened && message.name == key && message.acknowledge.is_none());
+}
+
+async fn wildcards_on_a_direct_exchange_are_reported(rabbitmq: &RabbitMq) {
+    let ours = rabbitmq.client("amq.direct");
+    let mut connected = Connected::new(&ours, "wattle_direct", &["a.b", "c.>"]).await;
+    let problem = connected.report.failure().unwrap();
+    assert!(problem.contains("direct exchange") && problem.contains("for `c.>`:"), "{problem}");
+    assert_eq!(received(&mut connected, &*ours, &["a.b"]).await, [""; 0]);
+
+    for (exchange, pattern) in [("amq.direct", "a.c"), ("amq.fanout", "c.>"), ("goods", "fine.>")] {
+        let name = format!("wattle_{}", exchange.replace('.', "_"));
+        let connected = Connected::new(&rabbitmq.client(exchange), &name, &[pattern]).await;
+        assert_eq!(connected.report.failure(), None, "{exchange}");
+    }
+}
+
+async fn a_url_may_name_the_virtual_host(rabbitmq: &RabbitMq, other: &dyn Broker) {
+    let url = format!("amqp://127.0.0.1:{}/north%20shop", rabbitmq.plain_port);
+    let settings =
+        [("url", &*url), ("username", "shop"), ("password", "secret"), ("exchange", "goods")];
+    let ours = broker(&AMQP, &settings);
+    let mut connected = Connected::new(&ours, "wattle_north", &["north"]).await;
+    assert_eq!(received(&mut connected, &*ours, &["north"]).await, [""; 0]);
+    is_refused(other, "north", "no queue is bound").await;
+
+    let both =
+        [("url", &*url), ("vhost", "south")].map(|(name, value)| (name.into(), value.into()));
+    let opened = AMQP.open(&"shop/news".parse().unwrap(), Path::new("/nowhere"), &both.into());
+    assert!(opened.is_err_and(|why| why.to_string().contains("another virtual host")));
 }
 
 async fn permissions_and_alarms_are_reported_until_they_end(

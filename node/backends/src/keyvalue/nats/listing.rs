@@ -109,7 +109,7 @@ impl Bucket {
     async fn fetch(&self, consumer: &Info) -> Result<Page, Failure> {
         let connection = &self.connection;
         let mut denials = connection.denials();
-        let (inbox, mut responses) = connection.inbox().await?;
+        let (inbox, mut responses) = connection.inbox()?;
         let pull = format!("CONSUMER.MSG.NEXT.{}.{}", self.stream, consumer.name);
         let pull = connection.api_subject(&pull);
         let limit = usize::try_from(consumer.config.max_batch).ok().filter(|limit| *limit > 0);

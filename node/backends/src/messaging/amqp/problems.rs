@@ -10,6 +10,8 @@ pub(super) enum Problem {
     /// The broker has a resource alarm, and reads from no publisher.
     Blocked,
     Subscription,
+    /// The exchange does not interpret wildcards.
+    Wildcards,
     /// The latest message was refused for lack of a permission.
     Publishing,
 }

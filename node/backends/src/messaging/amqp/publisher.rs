@@ -18,7 +18,7 @@ use super::transport::AmqpLink;
 use crate::messaging::MARK;
 
 /// The delivery modes of messages that are lost in a restart of the broker, and of those that are not.
-const TRANSIENT: u8 = 1;
+pub(super) const TRANSIENT: u8 = 1;
 pub(super) const PERSISTENT: u8 = 2;
 
 /// Maximum number of durable messages that await their confirmation.

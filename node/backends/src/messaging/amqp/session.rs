@@ -18,15 +18,16 @@ use lapin::types::{AMQPValue, ShortString};
 use lapin::{Connection, Consumer, Event};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
-use wattle_contracts::id::SubjectPattern;
+use wattle_contracts::id::{BrokerName, SubjectPattern};
 use wattle_node_providers::messaging::{Incoming, Session};
 
+use super::deliveries::ROUTING_KEY;
 use super::error::AmqpError;
 use super::problems::{Problem, Problems};
 use super::publisher::{PERSISTENT, Publisher};
 use super::topology::{Binding, Topology};
 use super::transport::AmqpLink;
-use super::{Amqp, Server};
+use super::{Amqp, DEFAULT_EXCHANGE, Server};
 use crate::messaging::MARK;
 
 /// Interval at which the bindings are declared again. This retries refused ones, and restores deleted ones.
@@ -127,7 +128,15 @@ async fn keep_subscribed(
     ready: impl FnOnce(),
 ) -> Result<Infallible, AmqpError> {
     let (mut consumer, mut ready) = (Some(consumer), Some(ready));
+    let mut may_ignore_wildcards = true;
     loop {
+        // Each check is an error in the broker's log, so it is only repeated while the problem lasts.
+        if may_ignore_wildcards {
+            let problem = ignored_wildcards(&mut topology, bindings).await?;
+            may_ignore_wildcards = problem.is_some();
+            problems.set(Problem::Wildcards, problem);
+        }
+
         let refused = match subscribe(&mut topology, bindings, &mut consumer).await {
             Ok(refused) => refused,
             Err(error) if is_refusal(&error) => {
@@ -149,6 +158,26 @@ async fn keep_subscribed(
         }
         sleep(REBIND_INTERVAL).await;
     }
+}
+
+/// The problem of patterns with wildcards on a direct exchange, which accepts their bindings and routes nothing to them.
+async fn ignored_wildcards(
+    topology: &mut Topology<'_>,
+    bindings: &Bindings,
+) -> Result<Option<String>, AmqpError> {
+    let has_wildcard = |(_, pattern): &&Binding| pattern.as_str().contains(['*', '>']);
+    let wild: Vec<&Binding> = bindings.wanted.iter().filter(has_wildcard).collect();
+    let Some((exchange, _)) = wild.first() else { return Ok(None) };
+    if exchange.as_str() == DEFAULT_EXCHANGE || !topology.is_direct(exchange).await? {
+        return Ok(None);
+    }
+
+    let patterns: Vec<_> = wild.iter().map(|(_, pattern)| format!("`{pattern}`")).collect();
+    Ok(Some(format!(
+        "`{exchange}` is a direct exchange, which has no wildcards, so nothing arrives for {}: list each \
+         subject, or set `exchange` to a topic exchange",
+        patterns.join(", ")
+    )))
 }
 
 /// Binds the queue, and starts the `consumer` unless that is done. Returns the refused patterns, with the reason.
@@ -217,7 +246,7 @@ async fn pass_on(
 
 /// Converts a delivery. A live message is acknowledged first, so that it is handled at most once.
 async fn incoming(message: Delivery) -> Incoming {
-    let Delivery { routing_key, properties, data, acker, .. } = message;
+    let Delivery { properties, data, acker, .. } = message;
     let mut acknowledge: Option<BoxFuture<'static, ()>> = Some(Box::pin(async move {
         if let Err(error) = acker.ack(BasicAckOptions::default()).await {
             tracing::debug!(%error, "failed to acknowledge a message, which the broker will resend");
@@ -226,18 +255,14 @@ async fn incoming(message: Delivery) -> Incoming {
     if let Some(now) = acknowledge.take_if(|_| *properties.delivery_mode() != Some(PERSISTENT)) {
         now.await;
     }
-    let headers = properties.headers().as_ref();
-    let mark = headers.and_then(|headers| match headers.inner().get(MARK)? {
-        AMQPValue::LongString(mark) => Some(mark.to_string()),
+
+    let header = |name: &str| match properties.headers().as_ref()?.inner().get(name)? {
+        AMQPValue::LongString(value) => Some(value.as_bytes()),
         _ => None,
-    });
-    let name = String::from(routing_key);
-    Incoming {
-        subject: name.parse().ok(),
-        name,
-        body: Bytes::from(data),
-        mark,
-        acknowledge,
-        reply: None,
-    }
+    };
+    let mark = header(MARK).map(|mark| String::from_utf8_lossy(mark).into_owned());
+    let name = BrokerName::decode(header(ROUTING_KEY).unwrap_or_default(), b'.').into_owned();
+    let BrokerName { subject, is_shortened } = BrokerName::of_dotted(&name);
+    let body = Bytes::from(data);
+    Incoming { name, subject, is_shortened, body, mark, acknowledge, reply: None }
 }

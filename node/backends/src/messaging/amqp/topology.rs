@@ -60,6 +60,17 @@ impl<'a> Topology<'a> {
         }
     }
 
+    /// Whether an exchange is known to compare binding keys literally. AMQP can't query an exchange's type, but RabbitMQ
+    /// names it when it refuses another one, to a user who may configure the exchange.
+    pub(super) async fn is_direct(&mut self, name: &ShortString) -> Result<bool, AmqpError> {
+        match self.declare_exchange(name, false).await {
+            Err(error) if error.refusal().is_some() => {
+                Ok(error.to_string().contains("but current is 'direct'"))
+            }
+            declared => declared.map(|()| false),
+        }
+    }
+
     async fn declare_exchange(
         &mut self,
         name: &ShortString,

@@ -22,6 +22,7 @@ use tokio_rustls::TlsConnector;
 use tokio_util::compat::TokioAsyncReadCompatExt as _;
 
 use super::Server;
+use super::deliveries::Rewritten;
 
 /// An open connection, encrypted or not.
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -64,9 +65,10 @@ pub(super) async fn open(
     let stream: Box<dyn Duplex> = match tls.filter(|_| server.is_encrypted) {
         Some(tls) => {
             let name = ServerName::try_from(server.host.clone()).map_err(io::Error::other)?;
-            Box::new(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?.compat())
+            let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?;
+            Box::new(Rewritten::new(stream).compat())
         }
-        None => Box::new(stream.compat()),
+        None => Box::new(Rewritten::new(stream).compat()),
     };
     let properties = ConnectionProperties::default().with_connection_name("wattle".into());
     Ok(AmqpLink { connection: connect(stream, uri, properties).await?, _socket: socket })

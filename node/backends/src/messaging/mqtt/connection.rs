@@ -180,7 +180,7 @@ impl Connection {
     fn receive(&mut self, packet: Inbound) -> Result<(), Error> {
         match packet {
             Inbound::Message(message, receipt) => self.inbox.push(message, receipt),
-            Inbound::Skipped(topic, reason, receipt) => self.inbox.skip(&topic, reason, receipt),
+            Inbound::Skipped(topic, receipt) => self.inbox.skip(&topic, receipt),
             Inbound::Response(id, reason) => {
                 if let Some(pending) = self.pending.remove(&id) {
                     self.in_flight -= u16::from(matches!(pending.kind, Kind::Publish { .. }));

@@ -1,13 +1,12 @@
 //! Decodes packets from the broker.
 //!
-//! `rumqttc` decodes those with properties. Frames and reason codes are read here, because an oversized message or an
-//! unlisted reason code would otherwise end every connection on which the broker repeats it.
+//! `rumqttc` decodes properties. Frames, messages and reason codes are read here, because an oversized or malformed
+//! message, or an unlisted reason code, would otherwise end every connection on which the broker repeats it.
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use rumqttc::mqttbytes::v5;
-use rumqttc_v4::mqttbytes::v4;
+use wattle_contracts::id::BrokerName;
 use wattle_contracts::message::MAX_BODY;
-use wattle_node_providers::messaging::DropReason;
 
 use super::error::{Error, Reason};
 use super::packet::{Inbound, Limits, Message, Receipt, Version};
@@ -15,6 +14,12 @@ use crate::messaging::MARK;
 
 /// The largest packet that is read into memory, in bytes. A larger message is skipped.
 const MAX_PACKET: usize = MAX_BODY + 128 * 1024;
+/// The same for a durable message, which the node parks if it is too large to be delivered.
+pub(super) const MAX_DURABLE_PACKET: usize = 16 << 20;
+
+/// The flags of a PUBLISH packet.
+const RETAIN: u8 = 0b001;
+const QOS: u8 = 0b110;
 
 const CONNACK: u8 = 2;
 const PUBLISH: u8 = 3;
@@ -45,12 +50,14 @@ impl Decoder {
         self.buffer.advance(skipped);
         self.to_skip -= skipped;
         let Some((first, header, length)) = fixed_header(&self.buffer)? else { return Ok(None) };
-        if length > MAX_PACKET {
+        let is_durable = first >> 4 == PUBLISH && first & QOS != 0;
+        if length > if is_durable { MAX_DURABLE_PACKET } else { MAX_PACKET } {
             if first >> 4 != PUBLISH {
                 return Err(Error::Packet(format!("a control packet of {length} bytes")));
             }
             let start = self.buffer.get(header..).unwrap_or_default();
-            let skipped = skip(first, start, DropReason::TooLarge);
+            let skipped =
+                head(first, start).map(|(topic, receipt, _)| Inbound::Skipped(topic, receipt));
             if skipped.is_some() {
                 self.to_skip = header + length;
             }
@@ -60,6 +67,10 @@ impl Decoder {
             return Ok(None);
         }
         let frame = self.buffer.split_to(header + length);
+        if length > MAX_PACKET {
+            // The buffer would otherwise keep its size.
+            self.buffer = BytesMut::from(self.buffer.as_ref());
+        }
         self.decode(first, &frame, frame.get(header..).unwrap_or_default()).map(Some)
     }
 
@@ -82,15 +93,7 @@ impl Decoder {
             (CONNACK, &[_, 0]) => Inbound::Refused(Reason::UNSUPPORTED_VERSION),
             (CONNACK, &[_, 0, ..]) => Inbound::Accepted(limits(frame)?),
             (CONNACK, &[_, code, ..]) => Inbound::Refused(Reason(code)),
-            (PUBLISH, _) => {
-                let packet = match self.message(frame) {
-                    Some(message) => {
-                        head(first, rest).map(|(_, receipt)| Inbound::Message(message, receipt))
-                    }
-                    None => skip(first, rest, DropReason::InvalidSubject),
-                };
-                packet.ok_or_else(unexpected)?
-            }
+            (PUBLISH, _) => self.message(first, frame, rest).ok_or_else(unexpected)?,
             (PUBACK | UNSUBACK, &[high, low]) => response(high, low, Reason::SUCCESS.0),
             (PUBACK, &[high, low, code, ..]) => response(high, low, code),
             // Each request has one filter, so the last byte is the only reason code.
@@ -104,61 +107,65 @@ impl Decoder {
         })
     }
 
-    /// Decodes a copy of the frame, so that a waiting message does not keep the whole read buffer alive.
-    fn message(&self, frame: &[u8]) -> Option<Message> {
-        let mut frame = BytesMut::from(frame);
-        let (topic, body, is_retained, mark) = match self.version {
-            Version::V311 => {
-                let v4::Packet::Publish(publish) = v4::Packet::read(&mut frame, usize::MAX).ok()?
-                else {
-                    return None;
-                };
-                (publish.topic, publish.payload, publish.retain, None)
+    /// Decodes a PUBLISH packet. `rest` is the part of `frame` after its fixed header.
+    fn message(&self, first: u8, frame: &[u8], rest: &[u8]) -> Option<Inbound> {
+        let (topic, receipt, mut body) = head(first, rest)?;
+        let mut mark = None;
+        if self.version == Version::V5 {
+            let (digits, length) = variable_length(body).ok()??;
+            body = body.get(digits + length..)?;
+            // A bridge publishes no larger message.
+            if length > 0 && frame.len() <= MAX_PACKET {
+                mark = mark_in(frame);
             }
-            Version::V5 => {
-                let v5::Packet::Publish(publish) = v5::Packet::read(&mut frame, None).ok()? else {
-                    return None;
-                };
-                let mut properties =
-                    publish.properties.into_iter().flat_map(|all| all.user_properties);
-                let mark = properties.find(|(name, _)| name == MARK).map(|(_, mark)| mark);
-                (publish.topic, publish.payload, publish.retain, mark)
-            }
-        };
-        Some(Message { topic: String::from_utf8(topic.to_vec()).ok()?, body, is_retained, mark })
+        }
+
+        // A copy, so that a waiting message does not keep the whole read buffer alive.
+        let body = Bytes::copy_from_slice(body);
+        let is_retained = first & RETAIN != 0;
+        Some(Inbound::Message(Message { topic, body, is_retained, mark }, receipt))
     }
 }
 
 /// The first byte of a packet, the size of its fixed header and the size of the rest. `None` if it is incomplete.
 fn fixed_header(bytes: &[u8]) -> Result<Option<(u8, usize, usize)>, Error> {
+    let Some((&first, rest)) = bytes.split_first() else { return Ok(None) };
+    Ok(variable_length(rest)?.map(|(digits, length)| (first, 1 + digits, length)))
+}
+
+/// The size and the value of the length with which `digits` begin. `None` if it is incomplete.
+fn variable_length(digits: &[u8]) -> Result<Option<(usize, usize)>, Error> {
     const MAX_DIGITS: usize = 4;
-    let Some((&first, digits)) = bytes.split_first() else { return Ok(None) };
     let mut length = 0;
     for (index, digit) in digits.iter().take(MAX_DIGITS).enumerate() {
         length |= usize::from(digit & 0x7F) << (7 * index);
         if digit & 0x80 == 0 {
-            return Ok(Some((first, index + 2, length)));
+            return Ok(Some((index + 1, length)));
         }
     }
     if digits.len() < MAX_DIGITS { Ok(None) } else { Err(Error::Packet("malformed length".into())) }
 }
 
-/// The topic and the receipt at the start of a PUBLISH packet, which is the same in both versions.
-fn head(first: u8, start: &[u8]) -> Option<(&[u8], Option<Receipt>)> {
+/// The topic and the receipt at the start of a PUBLISH packet, which is the same in both versions, and the bytes after them.
+fn head(first: u8, start: &[u8]) -> Option<(String, Option<Receipt>, &[u8])> {
     let (length, rest) = start.split_first_chunk()?;
-    let (topic, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-    let id = rest.first_chunk().map(|id| u16::from_be_bytes(*id));
-    let receipt = match (first >> 1) & 3 {
+    let (topic, mut rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
+    let receipt = match (first & QOS) >> 1 {
         0 => None,
-        1 => Some(Receipt::AtLeastOnce(id?)),
-        _ => Some(Receipt::ExactlyOnce(id?)),
+        1 => Some(Receipt::AtLeastOnce(rest.try_get_u16().ok()?)),
+        _ => Some(Receipt::ExactlyOnce(rest.try_get_u16().ok()?)),
     };
-    Some((topic, receipt))
+    Some((BrokerName::decode(topic, b'/').into_owned(), receipt, rest))
 }
 
-fn skip(first: u8, start: &[u8], reason: DropReason) -> Option<Inbound> {
-    let (topic, receipt) = head(first, start)?;
-    Some(Inbound::Skipped(String::from_utf8_lossy(topic).into_owned(), reason, receipt))
+/// Finds the mark among the properties of a PUBLISH packet. Those of a bridge's message can always be parsed.
+fn mark_in(frame: &[u8]) -> Option<String> {
+    let v5::Packet::Publish(publish) = v5::Packet::read(&mut BytesMut::from(frame), None).ok()?
+    else {
+        return None;
+    };
+    let mut properties = publish.properties?.user_properties.into_iter();
+    properties.find(|(name, _)| name == MARK).map(|(_, mark)| mark)
 }
 
 fn limits(frame: &[u8]) -> Result<Limits, Error> {
@@ -204,28 +211,28 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_message_is_skipped_and_the_next_one_is_read() {
+    fn an_oversized_live_message_is_skipped_and_the_next_one_is_read() {
         for version in [Version::V311, Version::V5] {
             let mut bytes = BytesMut::new();
-            encode(
-                version,
-                Outbound::Publish(Some(7), message(vec![0xFF; MAX_PACKET])),
-                &mut bytes,
-            )
-            .unwrap();
+            encode(version, Outbound::Publish(None, message(vec![0xFF; MAX_PACKET])), &mut bytes)
+                .unwrap();
             encode(version, Outbound::Publish(None, message(vec![1])), &mut bytes).unwrap();
-            let expected = [
-                Inbound::Skipped(
-                    "a b/ü".into(),
-                    DropReason::TooLarge,
-                    Some(Receipt::AtLeastOnce(7)),
-                ),
-                Inbound::Message(message(vec![1]), None),
-            ];
+            let expected =
+                [Inbound::Skipped("a b/ü".into(), None), Inbound::Message(message(vec![1]), None)];
             for chunk in [5, 4096, bytes.len()] {
                 assert_eq!(decoded(version, &bytes, chunk).unwrap(), expected);
             }
         }
+    }
+
+    #[test]
+    fn a_message_with_a_malformed_topic_and_properties_is_read() {
+        // A user property whose value is not UTF-8, and a property that does not exist.
+        let packet = b"\x32\x15\0\x03a/\xFF\0\x07\x09\x26\0\x01k\0\x01\xFF\x7F\0body";
+        let topic = "a/x--_FF".into();
+        let expected = Message { topic, body: "body".into(), is_retained: false, mark: None };
+        let expected = Inbound::Message(expected, Some(Receipt::AtLeastOnce(7)));
+        assert_eq!(decoded(Version::V5, packet, 1).unwrap(), [expected]);
     }
 
     #[test]

@@ -11,13 +11,14 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use wattle_contracts::id::{Subject, SubjectPattern};
+use wattle_contracts::id::{BrokerName, Subject, SubjectPattern};
+use wattle_contracts::message::MAX_BODY;
 use wattle_node_providers::messaging::{DropReason, Incoming, SessionReporter};
 
 use super::client::Request;
+use super::decode::MAX_DURABLE_PACKET;
 use super::history::History;
 use super::packet::{Message, Receipt};
-use super::topic;
 
 /// The size at which the inbox is full, in bytes. Durable messages may take as much again.
 pub(super) const MAX_BUFFERED: usize = 32 * 1024 * 1024;
@@ -47,6 +48,8 @@ pub(super) struct Inbox {
 struct Unacknowledged {
     receipt: Receipt,
     subject: Option<Subject>,
+    /// The size of its body, in bytes.
+    size: usize,
     /// Whether the node does not get the message, and so will not acknowledge it.
     is_skipped: bool,
 }
@@ -97,7 +100,7 @@ impl Inbox {
     /// Notes a message that this node publishes.
     pub(super) fn note_published(&self, message: &Message) {
         if let (Some(history), Some(mark)) = (&self.history, &message.mark)
-            && let Some(subject) = topic::subject(&message.topic)
+            && let subject = BrokerName::of_topic(&message.topic).subject
             && self.is_subscribed(&subject)
         {
             history.lock().expect_echo(Instant::now(), subject, &message.body, mark.clone());
@@ -107,15 +110,16 @@ impl Inbox {
     /// Queues a message. If there is no room, a live one is dropped, and a durable one stays at the broker.
     pub(super) fn push(&mut self, mut message: Message, receipt: Option<Receipt>) {
         if receipt.is_some() {
-            self.has_left_backlog |= self.buffered >= 2 * MAX_BUFFERED;
+            self.has_left_backlog |= !self.has_room_for_durable(&message);
             if self.has_left_backlog {
                 return;
             }
         } else if self.is_full() {
             return self.report.dropped(DropReason::Overflow, &message.topic);
         }
-        let (now, subject) = (Instant::now(), topic::subject(&message.topic));
-        let subscribed = subject.as_ref().filter(|subject| self.is_subscribed(subject));
+        let now = Instant::now();
+        let BrokerName { subject, is_shortened } = BrokerName::of_topic(&message.topic);
+        let subscribed = Some(&subject).filter(|subject| self.is_subscribed(subject));
         let is_copy =
             self.previous.replace((message.clone(), now)).is_some_and(|(previous, arrived)| {
                 previous == message && now.duration_since(arrived) < COPY_INTERVAL
@@ -133,7 +137,8 @@ impl Inbox {
         let acknowledge = receipt.map(|receipt| -> BoxFuture<'static, ()> {
             self.unacknowledged.push_back(Unacknowledged {
                 receipt,
-                subject: subject.clone(),
+                subject: Some(subject.clone()),
+                size: message.body.len(),
                 is_skipped: false,
             });
             let control = self.control.clone();
@@ -142,15 +147,21 @@ impl Inbox {
         });
         let Message { topic: name, body, mark, .. } = message;
         self.buffered += cost(&name, &body);
-        self.waiting.push_back(Incoming { name, subject, body, mark, acknowledge, reply: None });
+        let incoming =
+            Incoming { name, subject, is_shortened, body, mark, acknowledge, reply: None };
+        self.waiting.push_back(incoming);
     }
 
-    /// Drops a message that could not be decoded.
-    pub(super) fn skip(&mut self, topic: &str, reason: DropReason, receipt: Option<Receipt>) {
-        if receipt.is_none() || !self.has_left_backlog {
-            self.report.dropped(reason, topic);
-            self.pass_over(receipt);
+    /// Handles a message that is too large to be read. A durable one is never acknowledged, so the broker keeps it.
+    pub(super) fn skip(&self, topic: &str, receipt: Option<Receipt>) {
+        if receipt.is_none() {
+            return self.report.dropped(DropReason::TooLarge, topic);
         }
+        self.report.set_left_at_broker(Some(format!(
+            "a message about `{}` exceeds {MAX_DURABLE_PACKET} bytes, and stays in the session at the broker: \
+             fetch it there with the provider's client id",
+            BrokerName::of_topic(topic).subject
+        )));
     }
 
     pub(super) fn pop(&mut self) -> Option<Incoming> {
@@ -172,8 +183,18 @@ impl Inbox {
         self.unacknowledged.pop_front().map(|entry| entry.receipt)
     }
 
+    fn has_room_for_durable(&self, message: &Message) -> bool {
+        // The node's own queue limits only their number, so oversized messages count until they are acknowledged.
+        let held = if message.body.len() > MAX_BODY {
+            self.unacknowledged.iter().map(|entry| entry.size).sum()
+        } else {
+            0
+        };
+        self.buffered.max(held) < 2 * MAX_BUFFERED
+    }
+
     fn pass_over(&mut self, receipt: Option<Receipt>) {
-        let entry = |receipt| Unacknowledged { receipt, subject: None, is_skipped: true };
+        let entry = |receipt| Unacknowledged { receipt, subject: None, size: 0, is_skipped: true };
         self.unacknowledged.extend(receipt.map(entry));
     }
 
@@ -187,8 +208,8 @@ impl Drop for Inbox {
         let live = || self.waiting.iter().filter(|message| message.acknowledge.is_none());
         live().for_each(|message| self.report.dropped(DropReason::Overflow, &message.name));
         if let Some(history) = &self.history {
-            let durable = self.unacknowledged.iter().map(|entry| &entry.subject);
-            let subjects = live().map(|message| &message.subject).chain(durable).flatten();
+            let durable = self.unacknowledged.iter().flat_map(|entry| &entry.subject);
+            let subjects = live().map(|message| &message.subject).chain(durable);
             let mut history = history.lock();
             subjects.for_each(|subject| history.forget_value(subject));
         }

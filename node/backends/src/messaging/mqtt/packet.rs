@@ -3,7 +3,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use wattle_node_providers::messaging::DropReason;
 
 use super::error::Reason;
 
@@ -89,8 +88,8 @@ pub(super) enum Inbound {
     Accepted(Limits),
     Refused(Reason),
     Message(Message, Option<Receipt>),
-    /// A message that is too large or malformed, with its topic.
-    Skipped(String, DropReason, Option<Receipt>),
+    /// A message that is too large to be read, with its topic.
+    Skipped(String, Option<Receipt>),
     /// The response to the publish, subscribe or unsubscribe request with this id.
     Response(u16, Reason),
     Release(u16),

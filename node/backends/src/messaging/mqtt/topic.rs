@@ -5,21 +5,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::topic_level::{level, token};
+use wattle_contracts::id::topic_level::level;
 use wattle_contracts::id::{Subject, SubjectPattern};
 use wattle_node_providers::messaging::patterns::{Tail, disjoint};
 
 /// The topic of a subject.
 pub(super) fn of_subject(subject: &Subject) -> String {
     subject.as_str().split('.').map(level).collect::<Vec<_>>().join("/")
-}
-
-/// The subject of a topic. `None` if the topic is too long or too deep for a subject.
-pub(super) fn subject(topic: &str) -> Option<Subject> {
-    if topic.contains(['+', '#', '\0']) {
-        return None;
-    }
-    topic.split('/').map(token).collect::<Vec<_>>().join(".").parse().ok()
 }
 
 /// The filter of a pattern. `a/#` also matches the topic `a`, which the node then drops.
@@ -74,8 +66,16 @@ pub(super) fn matching_filters(topic: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use wattle_contracts::id::BrokerName;
+    use wattle_contracts::id::topic_level::token;
 
     use super::*;
+
+    /// The subject of a topic, unless it is shortened.
+    fn subject(topic: &str) -> Option<Subject> {
+        let BrokerName { subject, is_shortened } = BrokerName::of_topic(topic);
+        (!is_shortened).then_some(subject)
+    }
 
     #[test]
     fn any_topic_has_a_subject_and_plain_ones_are_unchanged() {
@@ -96,7 +96,7 @@ mod tests {
             assert_eq!(subject(topic).as_ref(), Some(&expected));
             assert_eq!(of_subject(&expected), topic);
         }
-        for topic in [&"a/".repeat(16), &"ü".repeat(43), "a/+"] {
+        for topic in [&"a/".repeat(16), &"ü".repeat(43)] {
             assert_eq!(subject(topic), None, "{topic}");
         }
     }

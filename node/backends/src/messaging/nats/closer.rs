@@ -1,6 +1,6 @@
 //! The orderly end of a session's connection.
 //!
-//! A session ends by being dropped, and the library then discards what it has not written yet. Acknowledgements among that
+//! A session ends by being dropped, and its client then discards what it has not written yet. Acknowledgements among that
 //! would cause duplicates after each change of the manifest.
 
 use async_nats::{HeaderMap, Subject};

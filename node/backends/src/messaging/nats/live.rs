@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use async_nats::{Message, Subscriber};
+use async_nats::Message;
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep_until};
 use wattle_node_providers::messaging::{DropReason, Incoming, Session, SessionReporter};
 
 use super::{incoming, request};
+use crate::nats::client::Subscriber;
 use crate::nats::connection::{Connection, PROBE};
 use crate::nats::endpoint::Endpoint;
 use crate::nats::error::{Error, PermissionViolation};
@@ -66,8 +67,7 @@ pub(super) async fn receive(
     loop {
         for pattern in &patterns {
             if !subscribers.contains_key(pattern.as_str()) {
-                subscribers
-                    .insert(pattern.as_str(), connection.join(pattern.as_str(), &name).await?);
+                subscribers.insert(pattern.as_str(), connection.join(pattern.as_str(), &name)?);
             }
         }
         if !patterns.is_empty() {
@@ -106,7 +106,7 @@ pub(super) async fn receive(
     }
 }
 
-/// Waits for messages, and moves all that have arrived into the buffer: the library's own has no limit in bytes.
+/// Waits for messages, and moves all that have arrived into the buffer: the client's own has no limit in bytes.
 async fn fill(
     buffer: &mut Buffer,
     subscribers: &mut BTreeMap<&str, Subscriber>,
@@ -122,6 +122,6 @@ async fn fill(
         }
         outcome
     });
-    // Tokio's budget would stop this after 128 messages, while the library reads on.
+    // Tokio's budget would stop this after 128 messages, while the client reads on.
     tokio::task::unconstrained(drain).await;
 }

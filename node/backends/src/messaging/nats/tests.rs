@@ -2,6 +2,7 @@
 
 mod buckets;
 mod logins;
+mod odd_messages;
 mod refusals;
 mod subscriptions;
 

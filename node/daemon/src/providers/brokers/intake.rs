@@ -1,5 +1,6 @@
-//! Takes in a broker's messages. A durable one is acknowledged once it is on this node's disk. While the outbox or the
-//! queue of live messages is full, nothing is taken, and the backend stops reading.
+//! Takes in a broker's messages. A durable one is acknowledged once it is on this node's disk, where it is parked if it
+//! is [`Unfit`]. While the outbox or the queue of live messages is full, nothing is taken, and the backend stops
+//! reading.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -11,8 +12,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::{ComponentId, Subject};
-use wattle_contracts::message::{Group, LiveMessage, MAX_BODY, MessageId};
-use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
+use wattle_contracts::message::{Group, LiveMessage, MAX_BODY};
+use wattle_mesh_core::outbox::{Full, MessageOrigin, PublishedFrom, Unfit};
 use wattle_mesh_net::{MeshPublishError, Messenger};
 use wattle_node_providers::messaging::{DropReason, Incoming, MAX_INCOMING, SessionReporter};
 
@@ -44,7 +45,7 @@ struct Routed {
 }
 
 /// A write to the outbox that is under way.
-type Write = BoxFuture<'static, Result<MessageId, MeshPublishError>>;
+type Write = BoxFuture<'static, Result<(), MeshPublishError>>;
 
 impl Intake {
     /// Takes in messages in their order until `stop`, and then finishes the acknowledgements. After an error, the broker
@@ -95,16 +96,41 @@ impl Intake {
         let Some(Routed { from, subject, trace, .. }) = self.route(&message) else {
             return Ok(None);
         };
-        loop {
-            match self.messenger.keep(&from, &subject, message.body.to_vec(), trace) {
-                Err(MeshPublishError::Full(_)) => {}
-                write => return write.map(Some),
+        let mut is_reported = false;
+        let write = loop {
+            let unfit = message.is_shortened.then(|| Unfit::long_name(&message.name));
+            match self.messenger.keep_or_park(&from, &subject, &message.body, unfit, trace) {
+                Err(MeshPublishError::Full(full)) => is_reported |= self.report_parked(&full),
+                write => break write,
             }
             sleep(FULL_RETRY_DELAY).await;
+        };
+        if is_reported {
+            self.report.set_left_at_broker(None);
         }
+        write.map(Some)
+    }
+
+    /// Reports if the space for unfit messages is `full`, which no subscriber empties. Returns whether that is so.
+    fn report_parked(&self, full: &Full) -> bool {
+        let is_parked = full.provider.as_deref() == Some(&Unfit::space_of(&self.provider));
+        if is_parked {
+            self.report.set_left_at_broker(Some(format!(
+                "its messages wait at the broker, since {} parked ones ({} bytes) leave no room to park \
+                 another: retry or drop those that `wattle message outbox parked` lists",
+                full.messages, full.bytes
+            )));
+        }
+        is_parked
     }
 
     fn pass_live(&self, message: Incoming) {
+        if message.is_shortened {
+            return self.report.dropped(DropReason::InvalidSubject, message.subject.as_str());
+        }
+        if message.body.len() > MAX_BODY {
+            return self.report.dropped(DropReason::TooLarge, &message.name);
+        }
         if let Some(Routed { subject, groups, trace, .. }) = self.route(&message) {
             self.live.push(
                 groups.into_iter().collect(),
@@ -121,12 +147,7 @@ impl Intake {
             self.report.dropped(reason, &message.name);
             None
         };
-        let Some(subject) = message.subject.clone() else {
-            return dropped(DropReason::InvalidSubject);
-        };
-        if message.body.len() > MAX_BODY {
-            return dropped(DropReason::TooLarge);
-        }
+        let subject = message.subject.clone();
         let is_own = message.mark.as_ref() == Some(&self.mark);
         let origin = MessageOrigin::Broker { provider: self.provider.clone(), is_own };
         let from = PublishedFrom { origin, ..self.from.clone() };

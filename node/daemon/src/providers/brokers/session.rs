@@ -194,6 +194,7 @@ impl Keeper {
             broker.note_former_settings(&backend.settings);
         }
         report.set_problem(None);
+        report.set_left_at_broker(None);
         let (providers, messenger) = (Arc::clone(&self.providers), self.messenger.clone());
         let (provider, broker) = (self.provider.clone(), Arc::clone(broker));
         Session {
@@ -210,9 +211,10 @@ impl Keeper {
         }
     }
 
-    /// Logs and announces each change of the session's problem.
+    /// Logs and announces each change of the session's problems.
     async fn announce_problems(&self, report: &SessionReporter) -> Infallible {
         let (provider, mut problem) = (&self.provider, report.problem());
+        let mut left_at_broker = report.left_at_broker();
         let mut known = None;
         loop {
             let now = problem.borrow_and_update().clone();
@@ -226,8 +228,10 @@ impl Keeper {
                 self.providers.state.wake_scheduler();
                 known = now;
             }
-            if problem.changed().await.is_err() {
-                return pending().await;
+            tokio::select! {
+                Ok(()) = problem.changed() => {}
+                Ok(()) = left_at_broker.changed() => self.providers.state.wake_scheduler(),
+                else => return pending().await,
             }
         }
     }

@@ -113,19 +113,28 @@ async fn mqtt_filters_that_no_known_manifest_has_are_removed_when_they_show() {
 }
 
 #[tokio::test]
-async fn an_oversized_mqtt_message_is_counted_and_does_not_come_again() {
+async fn an_oversized_mqtt_message_is_passed_on_or_stays_at_the_broker_unless_it_is_live() {
     for version in VERSIONS {
         let Some(server) = Mosquitto::anonymous("").await else { return };
         let (ours, mut device) = (server.open(version, &[]), Device::connect(&server).await);
         let mut connected = Connected::new(&ours, "wattle_test", &["camera"]).await;
-        device.publish("camera", &vec![0; 4 * MAX_BODY], QoS::AtLeastOnce, false).await;
-        assert_eq!(received(&mut connected, &*ours, &["camera"]).await, [""; 0]);
+        let large = vec![7; 4 * MAX_BODY];
+        device.publish("camera", &large, QoS::AtMostOnce, false).await;
+        device.publish("camera", &large, QoS::AtLeastOnce, false).await;
+        assert!(connected.next().await.1 == large);
         assert_eq!(connected.report.count(DropReason::TooLarge), 1);
-        ours.publish(durable("other", "")).await.unwrap();
-        connected.close().await;
-        let mut connected = Connected::new(&ours, "wattle_test", &["camera"]).await;
-        assert_eq!(received(&mut connected, &*ours, &["camera"]).await, [""; 0]);
-        assert_eq!(connected.report.count(DropReason::TooLarge), 0);
+
+        // One that is too large to be read is sent to each connection, and holds up no other.
+        device.publish("camera", &vec![0; 16 << 20], QoS::AtLeastOnce, false).await;
+        for _ in 0..2 {
+            assert_eq!(received(&mut connected, &*ours, &["camera"]).await, [""; 0]);
+            let why = connected.report.failure().unwrap();
+            assert!(why.contains("`camera`") && why.contains("stays in the session"), "{why}");
+            // The response shows that the broker has read the acknowledgements.
+            ours.publish(durable("other", "")).await.unwrap();
+            connected.close().await;
+            connected = Connected::new(&ours, "wattle_test", &["camera"]).await;
+        }
     }
 }
 

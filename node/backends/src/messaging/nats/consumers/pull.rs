@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{HeaderMap, Message, StatusCode, Subject, Subscriber};
+use async_nats::{HeaderMap, Message, StatusCode, Subject};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::{Mutex, MutexGuard};
@@ -17,6 +17,7 @@ use wattle_node_providers::messaging::{Incoming, MAX_INCOMING};
 use super::consumer::Consumer;
 use crate::messaging::nats::closer::Closer;
 use crate::messaging::nats::incoming;
+use crate::nats::client::Subscriber;
 use crate::nats::connection::{Connection, Denials};
 use crate::nats::error::{Error, PermissionViolation};
 use crate::nats::jetstream::{DeliveryPosition, pull_error};
@@ -119,7 +120,7 @@ impl Puller {
     ) -> Result<Self, Error> {
         let connection = closer.connection().clone();
         let denials = connection.denials();
-        let (inbox, responses) = connection.inbox().await?;
+        let (inbox, responses) = connection.inbox()?;
         let path = format!("{}.{}", consumer.stream, consumer.name);
         let subjects = Subjects {
             inbox,
