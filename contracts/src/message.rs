@@ -6,6 +6,7 @@
 mod address;
 mod envelope;
 mod inbox;
+mod outbox_call;
 mod request;
 mod site;
 mod stamp;
@@ -19,6 +20,10 @@ use serde::{Deserialize, Serialize};
 pub use self::address::Address;
 pub use self::envelope::{Envelope, FromLog, MessageIds};
 pub use self::inbox::{InboxEntry, InboxKey, InboxVerdict};
+pub use self::outbox_call::{
+    MessageDestination, MessageTime, OutboxError, OutboxPlan, OutboxRequest, OutboxStep,
+    OutcomeReply,
+};
 pub use self::request::{MessageRequestError, REQUEST_FUNCTION, RequestFailure, RequestOutcome};
 pub use self::site::GroupSite;
 pub use self::stamp::Stamp;

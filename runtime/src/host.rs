@@ -2,11 +2,13 @@
 
 pub(crate) mod blobstore;
 pub(crate) mod config;
+pub(crate) mod delivery;
 mod http;
 pub(crate) mod inbox;
 pub(crate) mod keyvalue;
 mod logging;
 pub(crate) mod messaging;
+mod outbox;
 mod pipe;
 mod requests;
 mod secrets;
@@ -77,6 +79,8 @@ static INTERFACES: &[HostInterface] = interfaces! {
     "wasi:logging/logging" logging::VERSION => logging::add;
     "wattle:keyvalue/expiry" draft2::EXPIRY_VERSION => draft2::add_expiry;
     "wattle:messaging/producer" messaging::VERSION => messaging::add;
+    "wattle:messaging/outbox" outbox::VERSION => outbox::add;
+    "wattle:messaging/delivery" outbox::VERSION => delivery::add;
     "wattle:requests/requester" requests::VERSION => requests::add_requester;
     "wattle:requests/responder" requests::VERSION => requests::add_responder;
     "wattle:secrets/store" secrets::VERSION => secrets::add;

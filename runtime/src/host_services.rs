@@ -15,11 +15,12 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::{
-    InboxEntry, MessageId, MessageRequestError, Published, RequestFailure,
+    InboxEntry, MessageId, MessageRequestError, OutboxError, OutboxPlan, OutboxRequest,
+    OutcomeReply, Published, RequestFailure,
 };
 pub use wattle_contracts::provider::PublishError;
 use wattle_contracts::provider::{
-    BlobRequest, KeyValueOperation, KeyValueReply, SqlError, SqlErrorKind,
+    BlobRequest, KeyValueOperation, KeyValueReply, SqlError, SqlErrorKind, SqlReply,
 };
 use wattle_contracts::websocket::{
     WebSocketCommand, WebSocketDelivery, WebSocketError, WebSocketReply,
@@ -185,6 +186,33 @@ pub trait HostServices: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Published, PublishError>> {
         let _ = databases;
         Box::pin(async move { sent(self.publish(context, source, subject, body, true).await?) })
+    }
+
+    /// Authorizes a call of `wattle:messaging/outbox` by `source`, which has transactions open on the `databases` of these
+    /// names, and returns the work that executes it. The default implementation has no outboxes.
+    fn plan_outbox<'a>(
+        &'a self,
+        (source, databases): (&'a ComponentId, Vec<String>),
+        request: &'a OutboxRequest,
+    ) -> BoxFuture<'a, Result<OutboxPlan, OutboxError>> {
+        let _ = (source, databases, request);
+        Box::pin(async { Err(OutboxError::NoOutbox("this host has no outboxes".into())) })
+    }
+
+    /// Reads the `result` of a query that [`Self::plan_outbox`] has planned for the outcome of the message `id`.
+    fn read_outcome(
+        &self,
+        source: &ComponentId,
+        id: MessageId,
+        result: Result<SqlReply, SqlError>,
+    ) -> Result<OutcomeReply, SqlError> {
+        let _ = (source, id);
+        result.map(|_| OutcomeReply::Unknown)
+    }
+
+    /// The text by which a component addresses the site with this `id`. The default is the id.
+    fn reply_address(&self, id: String) -> String {
+        id
     }
 
     /// Sends a live message for `source`, and returns the first reply. The default implementation refuses it.

@@ -17,6 +17,7 @@ use wattle_runtime_wasi::{ClockAndRandom, StoreData, WasiHost};
 use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
+use crate::host::delivery::CurrentMessage;
 use crate::host::sockets::InstanceSockets;
 use crate::host::sql::CallTransactions;
 use crate::host::{CommandOutput, CurrentTrace};
@@ -46,6 +47,8 @@ pub(crate) struct ActiveCall {
     outstanding: Arc<()>,
     /// The slot for the reply, if the call handles a request.
     reply: Option<Box<ReplySlot>>,
+    /// The message, if the call handles one.
+    message: Option<Box<CurrentMessage>>,
     /// HTTP bodies that the component has begun to write.
     pub(crate) bodies: u32,
     transactions: CallTransactions,
@@ -65,6 +68,7 @@ impl ActiveCall {
             host_calls: 0,
             outstanding: Arc::default(),
             reply: None,
+            message: None,
             bodies: 0,
             transactions: CallTransactions::default(),
             actor,
@@ -194,6 +198,10 @@ impl State {
 
     pub(crate) fn reply_slot(&mut self) -> &mut Option<Box<ReplySlot>> {
         &mut self.call.reply
+    }
+
+    pub(crate) fn current_message(&mut self) -> &mut Option<Box<CurrentMessage>> {
+        &mut self.call.message
     }
 
     pub(crate) fn actor(&self) -> &Arc<Shared> {

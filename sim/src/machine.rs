@@ -12,6 +12,7 @@ mod connections;
 mod frame;
 mod guests;
 mod homes;
+mod later;
 mod load;
 mod messages;
 mod migrations;
@@ -188,6 +189,8 @@ pub(crate) enum Wake {
     Replica(Box<StoreInstance>),
     /// The relays of outboxes in databases are due.
     Relays,
+    /// A scheduled message may be due.
+    Later,
 }
 
 /// The volatile part of a node.
@@ -228,6 +231,7 @@ pub(crate) struct Machine {
     backlog: backlog::SimBacklog,
     receiving: receive::Receiving,
     relays: relays::SimRelays,
+    later: later::SimLater,
     timers: timers::TimerRunner,
     updates: updates::Updates,
     homes: homes::Homes,
@@ -311,6 +315,7 @@ impl Machine {
             backlog: backlog::SimBacklog::default(),
             receiving: receive::Receiving::load(kept),
             relays: relays::SimRelays::default(),
+            later: later::SimLater::default(),
             timers: timers::TimerRunner::new(id),
             updates: updates::Updates::load(id, kept),
             homes: homes::Homes::new(id),
@@ -367,6 +372,7 @@ impl Machine {
             Wake::Measure => self.measure(cx),
             Wake::Backlog => self.sample_backlog(cx),
             Wake::Relays => self.step_relays(false, cx),
+            Wake::Later => self.step_later(cx),
             Wake::Homes => self.step_homes(cx),
             Wake::Replica(instance) => self.replica_due(&instance, cx),
         }
@@ -447,6 +453,7 @@ impl Machine {
             self.step_calls(cx);
             self.step_messages(cx);
             self.review_relays(cx);
+            self.step_later(cx);
             self.step_timers(cx);
             self.step_updates(cx);
             self.step_homes(cx);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(crate) use self::code::is_http;
 pub use self::code::{Code, CodeError};
 pub(crate) use self::guests::{GuestOutput, Guests, Job};
-pub(crate) use self::host_call_queue::QueuedPublication;
+pub(crate) use self::host_call_queue::{QueuedOutboxCall, QueuedPublication};
 pub use self::possible::Impossible;
 pub(crate) use self::store::disk::DiskStores;
 pub(crate) use self::store::merging::Changes;

@@ -218,6 +218,7 @@ impl App {
         !self.site.is_empty()
             || self.providers.values().any(|spec| spec.retain_millis.is_some())
             || self.subscriptions.iter().any(|spec| !spec.retries.is_empty())
+            || self.uses_messaging_0_2()
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
             || self.update.as_ref().is_some_and(|update| update.policy.window.is_some())
     }

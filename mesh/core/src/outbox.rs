@@ -40,8 +40,10 @@ mod epoch;
 mod handling;
 mod inbox;
 mod inbox_entry;
+mod later;
 mod limits;
 mod log;
+mod outbox_call;
 mod parked;
 mod queue;
 mod reach;
@@ -80,12 +82,16 @@ pub use self::epoch::Epoch;
 pub use self::handling::{Arrival, Conditions, Handling, Next};
 pub use self::inbox::{Inbox, Remembered};
 pub use self::inbox_entry::inbox_entry;
+pub use self::later::{LaterQueue, LaterStep};
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::log::Logs;
 pub use self::log::{
     Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogId, LogName, LogOutput,
     LogTask, LostMessages, MessageOutcome, Order, OrderError, Replay, Routes, SkippedRow,
     Statements, Ticket, create_log_tables, is_log_holding, log_stores, outcome_query, read_outcome,
+};
+pub use self::outbox_call::{
+    OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,
 };
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};

@@ -82,6 +82,7 @@ impl DrainReporter {
         let mut running = self.running.ids().into_iter().chain(ending);
         let stopping = running.find(|id| desired.is_stopped_by_closing(id));
 
+        let with_scheduled = self.providers.outbox_with_scheduled().await;
         let with_rows = self.providers.outbox_with_rows().await;
         let has_messages = self.messenger.status().iter().any(|it| it.waiting + it.parked > 0);
 
@@ -94,6 +95,7 @@ impl DrainReporter {
 
         let facts = DrainFacts {
             stopping,
+            with_scheduled,
             with_rows,
             has_messages,
             uncopied: uncopied.map(|one| one.instance.store),

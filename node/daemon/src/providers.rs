@@ -4,6 +4,7 @@ mod backend_health;
 mod backends;
 pub(crate) mod brokers;
 mod held_stores;
+mod later;
 mod migrations;
 mod moving_stores;
 mod outage;
@@ -36,6 +37,7 @@ use wattle_node_stores::replicas::ReplicaHost;
 use self::backend_health::BackendHealth;
 pub(crate) use self::backend_health::check_backends;
 use self::brokers::Brokers;
+use self::later::LaterTasks;
 use self::migrations::MigrationJobs;
 pub(crate) use self::migrations::follow_migrations;
 pub(crate) use self::moving_stores::StoreEntry;
@@ -67,6 +69,7 @@ pub(crate) struct ProviderHost {
     each_side: Arc<EachSideHost>,
     replicas: Arc<ReplicaHost>,
     relays: Relays,
+    later: LaterTasks,
 }
 
 impl ProviderHost {
@@ -110,6 +113,7 @@ impl ProviderHost {
             home_problems: Mutex::default(),
             migrations: MigrationJobs::default(),
             relays: Relays::default(),
+            later: LaterTasks::default(),
         }
     }
 

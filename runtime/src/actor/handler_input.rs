@@ -11,6 +11,8 @@ use super::Export;
 use super::exports::Exports;
 use super::messages::Message;
 use crate::adapters::types::{BrokerMessage, cron, redis, redis_1};
+use crate::host::delivery::CurrentMessage;
+use crate::state::State;
 
 /// The outer error is a trap. The inner one is the text that the handler returned.
 type Handled<E = String> = wasmtime::Result<Result<(), E>>;
@@ -41,6 +43,8 @@ pub(super) struct Delivery {
     pub(super) interface: MessageInterface,
     pub(super) message: Message,
     pub(super) reply_to: Option<String>,
+    /// The id of the site at which it was published.
+    pub(super) site: Option<String>,
 }
 
 /// A firing for the handler of Spin's cron trigger.
@@ -86,7 +90,9 @@ impl<P: ComponentNamedList + Lower + 'static> HandlerInput for P {
 
 impl HandlerInput for Delivery {
     async fn pass_to(self, callee: Callee<'_>) -> Handled {
-        let Self { interface, message, reply_to } = self;
+        let Self { interface, message, reply_to, site } = self;
+        let current = CurrentMessage { site, rejection: None };
+        *State::of(callee.store.data_mut())?.current_message() = Some(Box::new(current));
         match interface {
             MessageInterface::Wattle => callee.call((message,)).await,
             MessageInterface::Wasmcloud => {

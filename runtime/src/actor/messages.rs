@@ -7,6 +7,7 @@ use wasmtime::PoolConcurrencyLimitError;
 use wasmtime::component::{ComponentType, Lower};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
 use super::{Actor, Export};
@@ -39,7 +40,8 @@ impl Actor {
     /// [`ErrorKind::Overloaded`] means that this node has no capacity for another call of the
     /// component. Any kind other than that and [`ErrorKind::Unreachable`] means that the component
     /// received the message and failed, even if the cause was an overloaded callee. If a
-    /// dependency was unavailable, the error says so ([`OutageWatch::explain`]).
+    /// dependency was unavailable, the error says so ([`OutageWatch::explain`]), unless the
+    /// handler has rejected the message. Only that error begins with [`Reason::Rejected`].
     pub fn handle_message(
         &self,
         mut context: CallContext,
@@ -47,11 +49,12 @@ impl Actor {
     ) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
             let (interface, export) = self.message_handler()?;
-            let IncomingMessage { subject, body, id, inbox, reply, .. } = message;
+            let IncomingMessage { subject, body, id, site, inbox, reply } = message;
             let id = id
                 .map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
             let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
-            let message = Delivery { interface, message: Message { subject, body, id }, reply_to };
+            let message =
+                Delivery { interface, message: Message { subject, body, id }, reply_to, site };
             let watch = OutageWatch::begin(&mut context);
             let handled = match inbox {
                 None => {
@@ -63,6 +66,9 @@ impl Actor {
             };
             let outage = watch.end();
             handled.map_err(|error| {
+                if Reason::Rejected.matches(&error.message) {
+                    return error;
+                }
                 // A failed call of another component traps the handler with that call's error.
                 let trapped =
                     || OutageWatch::is_outage(&error.message).then(|| error.message.clone());
@@ -110,7 +116,14 @@ impl Actor {
             &called,
             Ok(Err(error)) if error.downcast_ref::<PoolConcurrencyLimitError>().is_some()
         );
+        let rejection = seat.state_mut()?.current_message().take().and_then(|it| it.rejection);
         let outcome = self.outcome(seat, export, called);
+        if let Some(why) = rejection {
+            let message =
+                Reason::Rejected.with(format!("{} can't handle {what}: {why}", self.id()));
+            let error = CallError::new(ErrorKind::Trapped, message);
+            return Err(self.shared.failed(trace, &export.name, error));
+        }
         let answer = outcome.map_err(|error| if not_begun { error } else { begun(error) })?;
         answer.map_err(|why| {
             let message = format!("{} did not handle {what}: {why}", self.id());
@@ -120,12 +133,13 @@ impl Actor {
 }
 
 /// Maps the error of a handler that has started. An unreachable or overloaded callee must not make
-/// the handler itself look so.
+/// the handler itself look so, and no text of a callee may pass for a rejection.
 fn begun(error: CallError) -> CallError {
     match error.kind {
         ErrorKind::Overloaded | ErrorKind::Unreachable => {
             CallError::new(ErrorKind::Trapped, error.to_string())
         }
+        kind if Reason::Rejected.matches(&error.message) => CallError::new(kind, error.to_string()),
         _ => error,
     }
 }

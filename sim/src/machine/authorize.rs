@@ -183,13 +183,14 @@ impl Machine {
         &mut self,
         from: &ComponentId,
         subject: &Subject,
-        is_durable: bool,
+        function: &str,
         bytes: usize,
         now: Time,
     ) -> Option<PublishedFrom> {
         let contract = ContractId::fixed("wattle", "messaging", "producer");
         let import = self.desired.import(from, &contract).ok()?;
-        let call = EgressCall::publish(from, &contract, subject, is_durable);
+        let asked = AccessRequest::Publish(subject);
+        let call = EgressCall { source: from, contract: &contract, function, asked };
         let target = call.publish_target(&self.desired, import, subject);
         let Ok((provider, MessageSink::Mesh, links)) = target else { return None };
         spend(&mut self.meters, now, None, &call, links, bytes as u64).ok()?;

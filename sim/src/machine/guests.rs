@@ -6,16 +6,20 @@ use std::time::Duration;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Subject};
-use wattle_contracts::message::{MAX_BODY, Published, Stamp};
+use wattle_contracts::message::{MAX_BODY, OutboxError, OutboxPlan, Published, Stamp};
+use wattle_contracts::provider::PublishError;
 use wattle_contracts::record::{ComponentSpec, LimitSpec, ProviderKind};
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::{CONTRACT, DELIVERY_FUNCTION, OutboxWriter};
+use wattle_mesh_core::outbox::{
+    CONTRACT, DELIVERY_FUNCTION, OutboxCall, OutboxCallError, OutboxWriter, PreparedCall,
+};
 use wattle_mesh_core::timers::Firing;
 
 use super::calls::Calling;
 use super::{Cx, Machine, Wake};
 use crate::wasm::{
-    self, CallResults, GuestOutput, Guests, Input, Job, Message, QueuedPublication, TimerFiring,
+    self, CallResults, GuestOutput, Guests, Input, Job, Message, QueuedOutboxCall,
+    QueuedPublication, TimerFiring,
 };
 
 /// Timeout of a message handler, unless the component's own limit is shorter. As in a real node.
@@ -183,6 +187,11 @@ impl Machine {
                         self.answer_guest(asked_by, Err(error), cx);
                     }
                 }
+                GuestOutput::Outbox { call, asked_by } => {
+                    let plan = wire::encode(&self.plan_outbox(&call, cx));
+                    let internal = |error| CallError::new(ErrorKind::Internal, format!("{error}"));
+                    self.answer_guest(asked_by, plan.map_err(internal), cx);
+                }
                 GuestOutput::Ended(ends, result) => match ends {
                     Ends::Serve(id) => self.executed_with(id, told(result), cx),
                     Ends::Handle(id) => self.handled_with(id, result.map(drop), cx),
@@ -213,7 +222,8 @@ impl Machine {
         let QueuedPublication { from: source, subject, body, durable, databases } = publication;
         let subject = subject.parse::<Subject>();
         let subject = subject.map_err(|e| CallError::new(ErrorKind::NotLinked, e.to_string()))?;
-        let Some(from) = self.authorize_publish(&source, &subject, durable, body.len(), cx.now)
+        let function = if durable { "publish-durable" } else { "publish" };
+        let Some(from) = self.authorize_publish(&source, &subject, function, body.len(), cx.now)
         else {
             return Err(CallError::new(ErrorKind::NotAllowed, "no link lets it publish that"));
         };
@@ -237,6 +247,35 @@ impl Machine {
             self.guest_published(asked_by, None, cx);
         }
         Ok(())
+    }
+
+    /// Authorizes a call of `wattle:messaging/outbox`, and returns the work that executes it.
+    fn plan_outbox(
+        &mut self,
+        QueuedOutboxCall { from: source, request, databases }: &QueuedOutboxCall,
+        cx: &mut Cx<'_>,
+    ) -> Result<OutboxPlan, OutboxError> {
+        let not_allowed = |why: String| OutboxError::from(PublishError::NotAllowed(why));
+        let call = OutboxCall { desired: &self.desired, source, databases, wall: cx.wall };
+        let message = match call.prepare(request) {
+            Ok(PreparedCall::Message(message)) => message,
+            Ok(PreparedCall::Plan(plan)) => return Ok(plan),
+            Err(OutboxCallError::Failed(error)) => return Err(error),
+            Err(denied) => return Err(not_allowed(denied.to_string())),
+        };
+
+        let (subject, size) = (&message.subject, message.body.len());
+        if size > MAX_BODY {
+            return Err(PublishError::TooLarge("the message is too large".into()).into());
+        }
+        self.authorize_publish(source, subject, message.function, size, cx.now)
+            .ok_or_else(|| not_allowed("no link lets it publish that".into()))?;
+        let is_partial = self.node.cell_plan().is_leaf;
+        self.message_router()
+            .checked_recipients(&message.from, subject, &self.node, is_partial)
+            .map_err(|why| not_allowed(why.to_string()))?;
+        let new = || OutboxWriter::new(cx.rng.random());
+        Ok(message.stage(self.relays.writer.get_or_insert_with(new)))
     }
 
     /// Tells a component that its message was persisted or refused.

@@ -41,6 +41,9 @@ impl Machine {
         if let Some(step) = self.stores.resume(serve, is_disk_full, context) {
             self.perform_store_step(serve, step, cx);
         }
+        if self.stores.has_scheduled() {
+            self.step_later(cx);
+        }
         self.spread_writes(cx);
     }
 }

@@ -17,7 +17,7 @@ use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext, CallStats, Component, Engine, HttpBody};
 
 use super::host_call_queue::{
-    HostCall, HostCallQueue, ImportCall, Moment, QueuedPublication, Shared,
+    HostCall, HostCallQueue, ImportCall, Moment, QueuedOutboxCall, QueuedPublication, Shared,
 };
 use super::http::{BODY, pack_response, unpack_request};
 use super::store::client::BLOBSTORE;
@@ -52,6 +52,10 @@ pub(crate) enum GuestOutput<T> {
     },
     Publish {
         message: QueuedPublication,
+        asked_by: (u64, u64),
+    },
+    Outbox {
+        call: QueuedOutboxCall,
         asked_by: (u64, u64),
     },
     /// The execution with this token has ended.
@@ -230,6 +234,7 @@ impl<T> Guests<T> {
                 GuestOutput::Call { call, time: DETACHED_TIMEOUT, asked_by: None }
             }
             HostCall::Publish(message) => GuestOutput::Publish { message, asked_by: (id, request) },
+            HostCall::Outbox(call) => GuestOutput::Outbox { call, asked_by: (id, request) },
             HostCall::Sleep { until } => {
                 let until = Time::since_start(Duration::from_micros(until.div_ceil(1000)));
                 GuestOutput::Wake(id, until.max(now))

@@ -12,11 +12,14 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
-use wattle_contracts::message::{MessageId, Published};
-use wattle_contracts::provider::{BlobRequest, SqlError};
+use wattle_contracts::message::{
+    MessageId, OutboxError, OutboxPlan, OutboxRequest, OutcomeReply, Published,
+};
+use wattle_contracts::provider::{BlobRequest, SqlError, SqlReply};
 use wattle_contracts::record::FromNode;
 use wattle_contracts::wire;
 use wattle_mesh_core::links::Import;
+use wattle_mesh_core::outbox::outcome_reply;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpBody,
     HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError, LogLevel, PublishError,
@@ -35,6 +38,7 @@ pub(super) enum HostCall {
     /// A call whose result nobody awaits, and which may outlive its caller.
     Detached(ImportCall),
     Publish(QueuedPublication),
+    Outbox(QueuedOutboxCall),
     /// A request to be polled again at this time of the node's clock, in nanoseconds.
     Sleep {
         until: u64,
@@ -61,6 +65,15 @@ pub(crate) struct QueuedPublication {
     pub(crate) subject: String,
     pub(crate) body: Vec<u8>,
     pub(crate) durable: bool,
+    /// The databases on which the component has transactions open.
+    pub(crate) databases: Vec<String>,
+}
+
+/// A call of `wattle:messaging/outbox`. Its answer is the encoded plan or error.
+#[derive(Debug)]
+pub(crate) struct QueuedOutboxCall {
+    pub(crate) from: ComponentId,
+    pub(crate) request: OutboxRequest,
     /// The databases on which the component has transactions open.
     pub(crate) databases: Vec<String>,
 }
@@ -338,6 +351,28 @@ impl HostServices for Shared {
             durable: true,
             databases,
         }))
+    }
+
+    fn plan_outbox<'a>(
+        &'a self,
+        (source, databases): (&'a ComponentId, Vec<String>),
+        request: &'a OutboxRequest,
+    ) -> BoxFuture<'a, Result<OutboxPlan, OutboxError>> {
+        let call = QueuedOutboxCall { from: source.clone(), request: request.clone(), databases };
+        Box::pin(async move {
+            let bytes = self.ask(HostCall::Outbox(call)).await;
+            let bytes = bytes.map_err(|error| PublishError::Other(error.message))?;
+            wire::decode(&bytes).map_err(|error| PublishError::Other(error.to_string()))?
+        })
+    }
+
+    fn read_outcome(
+        &self,
+        source: &ComponentId,
+        id: MessageId,
+        result: Result<SqlReply, SqlError>,
+    ) -> Result<OutcomeReply, SqlError> {
+        outcome_reply(&source.app, id, result)
     }
 
     /// Real secrets are never used in a simulation: a secret's name serves as its value.

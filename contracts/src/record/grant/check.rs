@@ -201,7 +201,9 @@ impl Grant {
             ],
             Some(kind) if kind.is_inference() => &["embed", "classify", "generate"],
             Some(ProviderKind::HttpClient { .. }) => &["handle"],
-            Some(kind) if kind.is_messaging() => &["publish", "publish-durable", "request"],
+            Some(kind) if kind.is_messaging() => {
+                &["publish", "publish-durable", "request", "send", "outcome", "schedule", "cancel"]
+            }
             Some(ProviderKind::Sockets { .. }) => &["tcp", "udp"],
             // A component's functions are defined by its exports, and those of other providers by their contract.
             None | Some(_) => return Ok(()),

@@ -48,29 +48,75 @@ impl OutboxWriter {
         body: &[u8],
     ) -> Option<Published> {
         let provider = &from.through.as_ref()?.provider;
-        let outbox = desired.app(&provider.app)?.providers.get(&provider.name)?.outbox.as_ref()?;
-        let store = ComponentId::new(provider.app.clone(), outbox.clone());
-        let links = sql_links(desired, source)?;
-        let is_of_store = |name: &String| links.named(name).is_some_and(|link| link.to == store);
-        let transaction = databases.iter().rposition(is_of_store)?;
-        // A floor covers one table, so each has its own writer.
-        let table = format!("{} {store} {}", self.nonce, databases.get(transaction)?);
-        let writer: String =
-            Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect();
-        let sequence = self.last.fetch_add(1, Ordering::Relaxed) + 1;
+        let store = outbox_of(desired, provider)?;
+        let (transaction, database) = open_on(desired, (source, databases), &store)?;
+        let (id, statements) = self.insert((&store, database), provider, from, subject, body);
+        Some(Published::Staged { id, transaction, statements })
+    }
+
+    /// Numbers a message of `provider`, and returns the statements that add it to a transaction that is open on `database`.
+    pub(super) fn insert(
+        &self,
+        (store, database): (&ComponentId, &str),
+        provider: &ComponentId,
+        from: &PublishedFrom,
+        subject: &Subject,
+        body: &[u8],
+    ) -> (MessageId, Vec<SqlStatement>) {
+        let (writer, before) = self.reserve((store, database), 1);
+        let sequence = before + 1;
         let id = message_id(&store.app, &writer, sequence);
         let row = vec![
             SqlValue::Text(writer),
             SqlValue::Integer(sequence),
             SqlValue::Text(provider.name.to_string()),
-            SqlValue::Text(from.site.as_ref().map(ToString::to_string).unwrap_or_default()),
+            site_column(from),
             SqlValue::Text(subject.to_string()),
             SqlValue::Blob(body.to_vec()),
         ];
-        let statements =
-            vec![SqlStatement::change(CREATE, Vec::new()), SqlStatement::change(INSERT, row)];
-        Some(Published::Staged { id, transaction, statements })
+        (id, vec![create_table(), SqlStatement::change(INSERT, row)])
     }
+
+    /// Takes `count` sequences for a transaction that is open on `database`. Returns the writer's name there, and the
+    /// sequence before the first.
+    pub(super) fn reserve(
+        &self,
+        (store, database): (&ComponentId, &str),
+        count: i64,
+    ) -> (String, i64) {
+        // A floor covers one table, so each has its own writer.
+        let table = format!("{} {store} {database}", self.nonce);
+        let name = Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect();
+        (name, self.last.fetch_add(count, Ordering::Relaxed))
+    }
+}
+
+/// The statement that creates the table if it is missing.
+pub(super) fn create_table() -> SqlStatement {
+    SqlStatement::change(CREATE, Vec::new())
+}
+
+/// The column `site` of a message's row: its address, or the site to which it is confined.
+pub(super) fn site_column(from: &PublishedFrom) -> SqlValue {
+    let confined = || from.site.as_ref().map(ToString::to_string);
+    SqlValue::Text(from.to.as_ref().map(ToString::to_string).or_else(confined).unwrap_or_default())
+}
+
+/// The SQL provider that is the outbox of `provider`.
+pub(super) fn outbox_of(desired: &DesiredState, provider: &ComponentId) -> Option<ComponentId> {
+    let outbox = desired.app(&provider.app)?.providers.get(&provider.name)?.outbox.as_ref()?;
+    Some(ComponentId::new(provider.app.clone(), outbox.clone()))
+}
+
+/// The last of the `databases` of `source` that belongs to `store`, with its index.
+pub(super) fn open_on<'d>(
+    desired: &DesiredState,
+    (source, databases): (&ComponentId, &'d [String]),
+    store: &ComponentId,
+) -> Option<(usize, &'d str)> {
+    let links = sql_links(desired, source)?;
+    let mut databases = databases.iter().map(String::as_str).enumerate();
+    databases.rfind(|(_, name)| links.named(name).is_some_and(|link| link.to == *store))
 }
 
 /// The id of a row. An app can write any row, so the hash keeps it from using the ids of another app or of a node.

@@ -109,6 +109,8 @@ impl Default for DrainProgress {
 pub struct DrainFacts {
     /// A component that may still take work.
     pub stopping: Option<ComponentId>,
+    /// A database with messages that are due later.
+    pub with_scheduled: Option<ComponentId>,
     /// A database whose outbox has rows.
     pub with_rows: Option<ComponentId>,
     /// Whether messages wait or are parked in its queues.
@@ -128,6 +130,8 @@ impl DrainFacts {
     pub fn report(&self, site: CellName) -> DrainReport {
         let remaining = if let Some(id) = &self.stopping {
             Some(format!("`{id}` is still stopping"))
+        } else if let Some(store) = &self.with_scheduled {
+            Some(format!("messages are scheduled in the table `wattle_outbox_later` of `{store}`"))
         } else if let Some(store) = &self.with_rows {
             Some(format!("messages wait in `{store}`; see: wattle message outbox"))
         } else if self.has_messages {

@@ -47,24 +47,29 @@ fn linked(import: &Interface) -> ImportSpec {
         let contract = ContractId::fixed("wattle", "messaging", "producer");
         return ImportSpec { contract, functions: vec![REQUEST_FUNCTION.into()] };
     }
+    let functions = import.functions.iter().map(|function| function.name.clone());
+    if import.contract.unversioned() == *"wattle:messaging/outbox" {
+        let contract = ContractId::fixed("wattle", "messaging", "producer");
+        return ImportSpec { contract, functions: functions.collect() };
+    }
     let is_client = import.contract.unversioned().to_string() == CLIENT;
     if is_client {
         return ImportSpec { contract: OUTGOING.clone(), functions: vec!["handle".into()] };
     }
-    ImportSpec {
-        contract: import.contract.clone(),
-        functions: import.functions.iter().map(|function| function.name.clone()).collect(),
-    }
+    ImportSpec { contract: import.contract.clone(), functions: functions.collect() }
 }
 
-/// Whether `contract` replies to requests. It needs no link, and is recorded because earlier releases lack it.
-pub(crate) fn is_responder(contract: &ContractId) -> bool {
-    contract.unversioned() == *"wattle:requests/responder"
+/// Whether `contract` concerns only the message that is being handled. It needs no link, and is recorded because earlier
+/// releases lack it.
+pub(crate) fn is_of_handler(contract: &ContractId) -> bool {
+    let name = contract.unversioned();
+    name == *"wattle:requests/responder" || name == *"wattle:messaging/delivery"
 }
 
 /// The imports that a link of `contract` covers.
 pub(crate) fn covered<'i>(imports: &'i [ImportSpec], contract: &ContractId) -> Vec<&'i ImportSpec> {
-    imports.iter().filter(|import| contract.covers(&import.contract)).collect()
+    let linked = imports.iter().filter(|import| !is_of_handler(&import.contract));
+    linked.filter(|import| contract.covers(&import.contract)).collect()
 }
 
 /// Checks that `from` imports something that a link of `contract` covers.

@@ -7,13 +7,17 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use wattle_contracts::call::{Encoding, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_contracts::message::{MessageId, MessageRequestError, Published, RequestFailure};
-use wattle_contracts::provider::{BlobRequest, SqlError};
+use wattle_contracts::message::{
+    MessageId, MessageRequestError, OutboxError, OutboxPlan, OutboxRequest, OutcomeReply,
+    Published, RequestFailure,
+};
+use wattle_contracts::provider::{BlobRequest, SqlError, SqlReply};
 use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind, ProviderSpec};
 use wattle_contracts::websocket::{WebSocketCommand, WebSocketReply};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
+use wattle_mesh_core::outbox::{outcome_reply, reply_address};
 use wattle_mesh_core::routes::InternalRoute;
 use wattle_mesh_core::routing::ServingNode;
 use wattle_node_base::state::upgrade;
@@ -171,6 +175,34 @@ impl HostServices for NodeHostServices {
             let published = self.publish_traced(context, (source, &databases), subject, body, true);
             published.await?.map_or_else(|| sent(None), Ok)
         })
+    }
+
+    fn plan_outbox<'a>(
+        &'a self,
+        (source, databases): (&'a ComponentId, Vec<String>),
+        request: &'a OutboxRequest,
+    ) -> BoxFuture<'a, Result<OutboxPlan, OutboxError>> {
+        Box::pin(async move {
+            let router =
+                upgrade(&self.router).map_err(|error| PublishError::Other(error.message))?;
+            router.plan_outbox((source, &databases), request)
+        })
+    }
+
+    fn read_outcome(
+        &self,
+        source: &ComponentId,
+        id: MessageId,
+        result: Result<SqlReply, SqlError>,
+    ) -> Result<OutcomeReply, SqlError> {
+        outcome_reply(&source.app, id, result)
+    }
+
+    fn reply_address(&self, id: String) -> String {
+        match self.router.upgrade() {
+            Some(router) => reply_address(&router.state.desired(), id),
+            None => id,
+        }
     }
 
     fn request<'a>(

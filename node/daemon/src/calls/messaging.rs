@@ -5,14 +5,19 @@ use std::sync::LazyLock;
 
 use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
-use wattle_contracts::message::{GroupSite, MessageId, Published};
+use wattle_contracts::message::{
+    GroupSite, MessageId, OutboxError, OutboxPlan, OutboxRequest, Published,
+};
 use wattle_contracts::provider::PublishRequest;
+use wattle_contracts::record::AccessRequest;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::ImportTarget;
-use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
-use wattle_mesh_net::{MeshPublishError, Messenger};
+use wattle_mesh_core::outbox::{
+    MessageOrigin, OutboxCall, OutboxCallError, PreparedCall, PublishedFrom,
+};
+use wattle_mesh_net::{MeshPublishError, Messenger, WallClock};
 use wattle_runtime::{CallContext, PublishError};
 
 use super::CallRouter;
@@ -69,6 +74,36 @@ impl CallRouter {
             return Ok(Some(staged));
         }
         Ok(self.publish(&from, &subject, publication).await?.map(Published::Sent))
+    }
+
+    /// Authorizes a call of `wattle:messaging/outbox`, and returns the work that executes it.
+    pub(super) fn plan_outbox(
+        &self,
+        (source, databases): (&ComponentId, &[String]),
+        request: &OutboxRequest,
+    ) -> Result<OutboxPlan, OutboxError> {
+        let not_allowed = |error: CallError| PublishError::NotAllowed(error.message);
+        let (desired, contract) = (&*self.state.desired(), &*PRODUCER);
+        let call = OutboxCall { desired, source, databases, wall: WallClock::default().now() };
+        let message = match call.prepare(request) {
+            Ok(PreparedCall::Message(message)) => message,
+            Ok(PreparedCall::Plan(plan)) => return Ok(plan),
+            Err(OutboxCallError::Failed(error)) => return Err(error),
+            Err(OutboxCallError::Denied { function, target, denial }) => {
+                let asked = AccessRequest::Function;
+                let leaving = EgressCall { source, contract, function, asked };
+                return Err(
+                    not_allowed(self.authorizer.deny_egress(&leaving, &target, &denial)).into()
+                );
+            }
+        };
+
+        let (subject, body) = (&message.subject, message.body);
+        let asked = AccessRequest::Publish(subject);
+        let leaving = EgressCall { source, contract, function: message.function, asked };
+        self.authorize_message(desired, &leaving, subject, body).map_err(not_allowed)?;
+        self.messenger()?.check(&message.from, subject, body).map_err(refused)?;
+        Ok(message.stage(&self.outbox_writer))
     }
 
     /// Chooses the target of a message or a request, and charges it to a link that leads there.

@@ -179,6 +179,7 @@ impl CallRouter {
             ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
         let is_commit = matches!(request.operation, Op::Commit(_));
         let _watch = is_commit.then(|| self.providers.watch_commit(provider));
+        let _scheduled = self.providers.watch_schedule(provider, &request);
         databases.execute(caller, (provider, server), request, until).await
     }
 

@@ -15,7 +15,9 @@ pub(super) fn warnings(actor: &Actor, app: &App, links: &Links) -> Vec<String> {
     let (id, unsupported) = (actor.id(), actor.unsupported_imports());
     let imports = link_check::imports(actor.component()).into_iter().map(|import| import.contract);
     let unlinked: BTreeSet<String> = imports
-        .filter(|contract| links.get(id, contract).is_none() && !link_check::is_responder(contract))
+        .filter(|contract| {
+            links.get(id, contract).is_none() && !link_check::is_of_handler(contract)
+        })
         .filter(|contract| unsupported.iter().all(|other| other.contract != *contract))
         // Compilers of some languages let every component import it.
         .filter(|contract| contract.unversioned() != *OUTGOING)

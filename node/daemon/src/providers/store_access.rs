@@ -102,6 +102,7 @@ impl ProviderAccess for ProviderHost {
     fn forget_schema(&self, store: &ComponentId) {
         self.migrations.forget(store);
         self.relays.forget(store);
+        self.later.forget(store);
     }
 
     fn set_home_problems(&self, problems: &[(ComponentId, String)]) {

@@ -9,10 +9,12 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{
     BlobOperation, BlobReply, KeyValueReply, MigrationStatus, SqlError, SqlErrorKind, SqlOperation,
-    SqlReply,
+    SqlReply, SqlRequest,
 };
 use wattle_contracts::record::ProviderKind;
+use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::outbox::LaterQueue;
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext};
 
@@ -42,6 +44,8 @@ pub(crate) struct StoreServer {
     /// The data of the stores in `majority` mode that the node leads.
     mounted: BTreeMap<ComponentId, DiskStores>,
     pending: BTreeMap<u64, PendingRequest>,
+    /// The due times of the statements that may have scheduled a message, each with its provider and database.
+    scheduled: Vec<((ComponentId, String), UnixMillis)>,
 }
 
 #[derive(Debug)]
@@ -71,7 +75,12 @@ impl StoreServer {
     /// Starts serving the stores of a disk.
     pub(crate) fn start(stores: &DiskStores) -> Self {
         stores.restart();
-        Self { stores: stores.clone(), mounted: BTreeMap::new(), pending: BTreeMap::new() }
+        Self {
+            stores: stores.clone(),
+            mounted: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            scheduled: Vec::new(),
+        }
     }
 
     /// Serves `provider` from `data` instead of the disk.
@@ -146,6 +155,16 @@ impl StoreServer {
             .unwrap_or_default()
     }
 
+    /// Whether a statement may have scheduled a message since [`Self::take_scheduled`].
+    pub(crate) fn has_scheduled(&self) -> bool {
+        !self.scheduled.is_empty()
+    }
+
+    /// Takes the due times of those statements, each with its provider and database.
+    pub(crate) fn take_scheduled(&mut self) -> Vec<((ComponentId, String), UnixMillis)> {
+        std::mem::take(&mut self.scheduled)
+    }
+
     /// Executes a statement of the node's own at once. Returns `None` if it waits for a lock.
     pub(crate) fn run_sql(
         &self,
@@ -191,6 +210,12 @@ impl StoreServer {
             self.pending.insert(id, pending);
             return Some(StoreStep::Resume(LOCK_RETRY_DELAY));
         };
+        if let StoreRequest::Sql(SqlRequest { database, operation }) = &pending.call.request
+            && let SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) = operation
+            && let Some(due) = LaterQueue::due_of(statement, UnixMillis(0).plus(context.wall))
+        {
+            self.scheduled.push(((pending.store.0, database.clone()), due));
+        }
         Some(respond(response))
     }
 }
