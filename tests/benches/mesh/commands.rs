@@ -9,8 +9,8 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones:
-  results    sale across same-node http websockets durable blobs bodies stores sql messages adapters
-             declared sites telemetry update page first-call javascript first-steps idle-apps idle
+  results    sale across same-node http websockets durable blobs bodies stores sql messages later
+             adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
   lines      tcp quiet quiet-30 thin satellite
              replicas merge idle-stores new-replica bundles
 `results` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
@@ -20,7 +20,7 @@ WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with 
 A run without --quick writes each section of tests/benches/mesh/results.md of which it has measured all rows.";
 
 /// The rows of the section "Results".
-const RESULTS: [&str; 22] = [
+const RESULTS: [&str; 23] = [
     "sale",
     "across",
     "same-node",
@@ -32,6 +32,7 @@ const RESULTS: [&str; 22] = [
     "stores",
     "sql",
     "messages",
+    "later",
     "adapters",
     "declared",
     "sites",

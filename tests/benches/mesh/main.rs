@@ -25,6 +25,7 @@ mod javascript;
 mod jetstream;
 mod jetstream_rally;
 mod job;
+mod later;
 mod lines;
 mod load;
 mod machine;
@@ -133,6 +134,9 @@ async fn measure(options: &Options) -> Result<()> {
     }
     if options.wants("messages") {
         messages::measure(options, &mut report).await?;
+    }
+    if options.wants("later") {
+        later::measure(options, &mut report).await?;
     }
     if options.wants("adapters") {
         adapters::measure(options, &mut report).await?;

@@ -102,6 +102,7 @@ mod round_trips;
 mod scaling;
 mod secrets;
 #[cfg(debug_assertions)]
+mod sending;
 mod shared_code;
 mod shop;
 mod site_health;

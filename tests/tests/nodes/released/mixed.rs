@@ -186,3 +186,22 @@ async fn wattle_upgrade_takes_a_node_from_0_3_to_this_version() {
     assert_eq!(node.api("/v1/nodes").await["nodes"][0]["version"], version);
     reads(&node, "shop", &[("/get/count", "7")]).await;
 }
+
+#[tokio::test]
+async fn only_the_second_version_of_messaging_waits_for_nodes_of_0_3() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "only_the_second_version_of_messaging_waits_for_nodes_of_0_3";
+    let Some(old) = V0_3.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let [old, new] = pair(&mesh, [&old, &paths::wattle()], "/quic").await;
+    let manifest = async |guest: &str| {
+        let text = format!("app = \"a\"\n[component.b]\nwasm = \"{guest}.wasm\"\n");
+        ManifestText::new(text).on("component.b", "first").write(&mesh, "a.toml").await
+    };
+
+    let why = new.apply(&manifest("dispatcher").await).await.refused();
+    assert!(why.contains("0.4") && why.contains("first"), "{why}");
+
+    // It is built with the SDK that has the second version, and publishes durable messages.
+    new.run(&manifest("retail_till").await, "a/b", &old).await;
+}

@@ -147,6 +147,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["wattle:messaging/incoming-handler@0.1.0"],
     },
     Guest {
+        file: "dispatcher.wasm",
+        source: Source::Rust("dispatcher"),
+        may_import: &["wasi:", "wattle:"],
+        exports: &["wattle:messaging/incoming-handler@0.1.0", "example:dispatcher/script@0.1.0"],
+    },
+    Guest {
         file: "echo.wasm",
         source: Source::Rust("echo"),
         may_import: &[],
@@ -251,7 +257,13 @@ pub(crate) const GUESTS: &[Guest] = &[
     Guest {
         file: "retail_office.wasm",
         source: Source::Rust("retail_office"),
-        may_import: &["wasi:", "wattle:"],
+        may_import: &[
+            "wasi:",
+            "wattle:keyvalue/",
+            "wattle:messaging/types@0.1.0",
+            "wattle:sql/",
+            "wattle:timers/",
+        ],
         exports: &[
             "wasi:http/incoming-handler@0.2.12",
             "wattle:messaging/incoming-handler@0.1.0",
@@ -270,7 +282,9 @@ pub(crate) const GUESTS: &[Guest] = &[
             "wasi:io/",
             "wasi:keyvalue/store",
             "wasi:random/",
-            "wattle:messaging/",
+            // Nodes of 0.3 lack the second version.
+            "wattle:messaging/producer@0.1.0",
+            "wattle:messaging/types@0.1.0",
             "wattle:sql/",
         ],
         exports: HTTP,
