@@ -105,7 +105,7 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
         // The SDK brings the world.
         cargo::edit(&mut edits, root, part, has_sql)?;
         if capabilities.contains(&Capability::Wit) {
-            world::copy_all(&mut edits, part);
+            world::copy_all(&mut edits, part, capabilities);
         }
     } else {
         let worlds = world::edit(&mut edits, part, capabilities)?;

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, datetime, timezone
 from decimal import Decimal
 
 from wattle_sdk import Error, blobs, config, kv, messages, secrets, sql
@@ -22,8 +22,21 @@ def fails(kind: str) -> Iterator[None]:
 def receive(message: messages.Message) -> None:
     if messages.is_request():
         messages.reply(message.text().upper())
+    elif message.subject == "checks.site":
+        try:
+            text = message.json()
+        except ValueError:
+            messages.reject("not JSON")
+        kv.Bucket("events").set(f"{text} from {messages.origin()}", True)
     else:
         kv.Bucket("events").set(message.json(), True)
+
+
+def outcomes() -> list[str]:
+    """The messages of `sending` that are handled or parked."""
+    bucket = kv.Bucket("sent")
+    found = {name: messages.outcome(messages.MessageId(*bucket.get(name))) for name in bucket.keys()}
+    return [f"{name} {one.state}" for name, one in found.items() if one.state == "handled" or "not JSON" in str(one)]
 
 
 def settings() -> None:
@@ -111,4 +124,37 @@ def messaging() -> None:
     assert messages.request("checks.shout", "tea", timeout=25).text() == "TEA"
 
 
-ALL = settings, key_value, rows, transactions, objects, messaging
+def scheduling() -> None:
+    with fails("invalid"):
+        messages.schedule("", 3600, "checks.note", "")
+    with fails("bad-subject"):
+        messages.schedule("key", 3600, "checks..a b", "")
+    assert not messages.cancel("key")
+    messages.schedule("key", 3600, "checks.note", "")
+    with fails("not-found"), sql.Database().transaction():
+        assert messages.cancel("key")
+        messages.schedule("other", 0, "checks.note", '"abandoned"')
+        config.require("other")
+    assert [messages.cancel(key) for key in ("key", "key", "other")] == [True, False, False]
+
+    with sql.Database().transaction():
+        messages.schedule("key", 0, "checks.note", '"replaced"')
+        messages.schedule("key", datetime(2020, 1, 1, tzinfo=timezone.utc), "checks.note", '"scheduled"')
+
+
+def sending() -> None:
+    assert messages.origin() is None
+    with fails("no-message"):
+        messages.reject("no message")
+    with fails("not-found"), sql.Database().transaction():
+        abandoned = messages.send("default", "checks.site", '"abandoned"')
+        assert messages.outcome(abandoned).state == "waiting"
+        config.require("other")
+    assert messages.outcome(abandoned) == messages.Outcome("unknown")
+
+    messages.schedule("site", 0, "checks.site", '"later"', site="default")
+    for name, body in ("sent", '"sent"'), ("malformed", "{"):
+        kv.Bucket("sent").set(name, messages.send("default", "checks.site", body, deadline=3600))
+
+
+ALL = settings, key_value, rows, transactions, objects, messaging, scheduling, sending

@@ -11,7 +11,8 @@ from wattle_sdk import kv, messages, timers
 
 class IncomingHandler:
     def handle(self, request: IncomingRequest, response_out: ResponseOutparam) -> None:
-        body = kv.Bucket("events").keys() if request.path_with_query() == "/events" else failures() or ["passed"]
+        routes = {"/events": kv.Bucket("events").keys, "/outcomes": checks.outcomes}
+        body = routes.get(request.path_with_query(), lambda: failures() or ["passed"])()
         respond(response_out, json.dumps(body, separators=(",", ":")))
 
 

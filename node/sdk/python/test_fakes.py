@@ -12,9 +12,30 @@ class Fakes(unittest.TestCase):
         testing.set_config("tax", "19")
         testing.set_secret("token", "sesame")
         testing.respond("checks.shout", checks.receive)
+        testing.use_outbox()
         for check in checks.ALL:
             with self.subTest(check.__name__):
                 check()
+        for message in testing.published():
+            checks.receive(message)
+        for site, message in testing.sent():
+            testing.deliver(checks.receive, message, site)
+        events = ["durable", "later from default", "scheduled", "sent from default"]
+        self.assertEqual(kv.Bucket("events").keys(), events)
+        self.assertEqual(checks.outcomes(), ["malformed parked", "sent handled"])
+
+    def test_the_clock_publishes_scheduled_messages_in_order_and_expires_sent_ones(self) -> None:
+        with checks.fails("no-outbox"):
+            messages.cancel("a")
+        testing.use_outbox()
+        messages.schedule("b", 3, "second", "")
+        messages.schedule("a", 2, "first", "")
+        sent = messages.send("north", "a", "", deadline=2)
+        testing.advance(1)
+        self.assertEqual((testing.published(), messages.outcome(sent).state), ([], "waiting"))
+        testing.advance(2)
+        self.assertEqual([message.subject for message in testing.published()], ["first", "second"])
+        self.assertEqual((messages.cancel("a"), messages.outcome(sent).state), (False, "expired"))
 
     def test_a_counter_keeps_its_expiry(self) -> None:
         kv.Bucket().set("count", 1, ttl=2)

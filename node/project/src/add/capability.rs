@@ -20,6 +20,10 @@ pub enum Capability {
     Subscription,
     /// Request and reply.
     Requests,
+    /// Messages to one site, and scheduled messages.
+    Outbox,
+    /// The origin of a message, and its rejection.
+    Delivery,
     /// A timer and its handler.
     Timers,
     /// Configuration values.
@@ -37,13 +41,15 @@ pub enum Capability {
 }
 
 impl Capability {
-    pub(super) const NAMED: [(&str, Self); 13] = [
+    pub(super) const NAMED: [(&str, Self); 15] = [
         ("kv", Self::Kv),
         ("sql", Self::Sql),
         ("blobs", Self::Blobs),
         ("messages", Self::Messages),
         ("subscription", Self::Subscription),
         ("requests", Self::Requests),
+        ("outbox", Self::Outbox),
+        ("delivery", Self::Delivery),
         ("timers", Self::Timers),
         ("config", Self::Config),
         ("secrets", Self::Secrets),
@@ -59,7 +65,9 @@ impl Capability {
             Self::Kv => Some(("kv", "wasi:keyvalue")),
             Self::Sql => Some(("sql", "wattle:sql")),
             Self::Blobs => Some(("blobs", "wasi:blobstore")),
-            Self::Messages | Self::Requests => Some(("messages", "wattle:messaging")),
+            Self::Messages | Self::Requests | Self::Outbox => {
+                Some(("messages", "wattle:messaging"))
+            }
             Self::Sockets => Some(("sockets", "wasi:sockets")),
             _ => None,
         }
@@ -78,6 +86,8 @@ impl Capability {
             Self::Requests => {
                 &["wattle:requests/requester@0.1.0", "wattle:requests/responder@0.1.0"]
             }
+            Self::Outbox => &["wattle:messaging/outbox@0.2.0"],
+            Self::Delivery => &["wattle:messaging/delivery@0.2.0"],
             Self::Config => &["wasi:config/store@0.2.0-rc.1"],
             Self::Secrets => &["wattle:secrets/store@0.1.0"],
             Self::WebSockets => &["wattle:websocket/connections@0.1.0"],

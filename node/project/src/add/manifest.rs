@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use toml_edit::{Array, InlineTable, Table, value};
-use wattle_contracts::id::ContractId;
+use wattle_contracts::id::{ContractId, LocalName};
 use wattle_contracts::manifest::Manifest;
 
 use super::toml_file::TomlFile;
@@ -38,7 +38,10 @@ pub(super) fn edit(
         addition,
     };
     for capability in capabilities {
-        editor.link_provider(edits, *capability)?;
+        let linked = editor.link_provider(edits, *capability, provider.as_ref())?;
+        if let (Capability::Outbox, Some(messages)) = (capability, linked) {
+            editor.link_outbox(edits, &messages)?;
+        }
         editor.configure(*capability)?;
         editor.manifest = parse(&editor.file)?;
     }
@@ -55,9 +58,15 @@ struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    fn link_provider(&mut self, edits: &mut Edits, capability: Capability) -> Result<(), AddError> {
-        let Some((default, contract)) = capability.provider() else { return Ok(()) };
-        let (component, named) = (&self.part.component, self.addition.provider.as_ref());
+    /// Links the provider of `capability`, if it has one, and returns its name.
+    fn link_provider(
+        &mut self,
+        edits: &mut Edits,
+        capability: Capability,
+        named: Option<&LocalName>,
+    ) -> Result<Option<String>, AddError> {
+        let Some((default, contract)) = capability.provider() else { return Ok(None) };
+        let component = &self.part.component;
         let link = self.manifest.links.iter().find(|link| {
             link.from == *component
                 && named.is_none_or(|name| *name == link.to)
@@ -82,7 +91,19 @@ impl Editor<'_> {
                 self.file.include(&["provider", &name], "hosts", host)?;
             }
         }
-        Ok(())
+        Ok(Some(name))
+    }
+
+    /// Links the database that is the outbox of the provider `messages`. Without one, the component's database becomes it.
+    fn link_outbox(&mut self, edits: &mut Edits, messages: &str) -> Result<(), AddError> {
+        let declared = self.file.get(&["provider", messages, "outbox"]);
+        let declared: Option<LocalName> = declared.and_then(|name| name.as_str()?.parse().ok());
+        match self.link_provider(edits, Capability::Sql, declared.as_ref())? {
+            Some(name) if declared.is_none() => {
+                self.file.set(&["provider", messages], "outbox", name)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Completes the new provider `name`.
@@ -103,7 +124,7 @@ impl Editor<'_> {
                 }
                 self.file.set(table, "migrations", relative.display().to_string())
             }
-            Capability::Messages | Capability::Requests => {
+            Capability::Messages | Capability::Requests | Capability::Outbox => {
                 self.file.set(table, "subjects", self.subjects())
             }
             Capability::Sockets if self.addition.hosts.is_empty() => Err(AddError::Hosts),

@@ -94,6 +94,34 @@ fn the_manifest_keeps_its_comments_and_line_endings() {
 }
 
 #[test]
+fn an_outbox_gets_a_database_unless_it_has_one() {
+    let project = Fixture::new(Template::Http, Language::Rust);
+    project.add("", "outbox").unwrap();
+    let manifest = project.read("app.toml");
+    assert!(manifest.contains(r#"uses = ["messages", "sql"]"#), "{manifest}");
+    assert!(manifest.contains(r#"outbox = "sql""#), "{manifest}");
+
+    let before = "app = 'a'\n[component.service]\nsource = '.'\nuses = ['news']\n\
+                  [provider.shop]\ncontract = 'wattle:sql'\n\
+                  [provider.news]\ncontract = 'wattle:messaging'\nsubjects = ['a']\noutbox = 'shop'\n";
+    project.write("app.toml", before);
+    project.add("", "outbox").unwrap();
+    assert_eq!(project.read("app.toml"), before.replace("['news']", "['news', \"shop\"]"));
+}
+
+#[test]
+fn the_second_version_of_messaging_is_copied_only_on_request() {
+    for language in [Language::Rust, Language::C] {
+        let project = Fixture::new(Template::Messages, language);
+        let second = project.path("wit/deps/wattle-messaging-0.2.0");
+        project.add("", "wit").unwrap();
+        assert!(!second.exists());
+        project.add("", "wit delivery").unwrap();
+        assert!(second.exists());
+    }
+}
+
+#[test]
 fn inline_and_dotted_tables_are_extended() {
     for tables in [
         "component = { service = { source = '.' } }\nprovider = {}\ntimer = []",

@@ -10,6 +10,9 @@ use wit_bindgen_core::wit_parser::{WorldItem, WorldKey};
 use super::{AddError, Capability, Edits, edits, uneditable};
 use crate::{Interfaces, Part, embedded, wit};
 
+/// The package that is copied only for its own capabilities. It would rename the bindings of its first version.
+const SECOND_MESSAGING: &str = "wattle-messaging-0.2.0";
+
 /// A resolved world.
 pub(super) struct World {
     name: String,
@@ -91,7 +94,8 @@ pub(super) fn edit(
         );
     }
     copy_packages(edits, part, &before.packages, |package| {
-        capabilities.contains(&Capability::Wit) || needed.contains(package)
+        needed.contains(package)
+            || (capabilities.contains(&Capability::Wit) && package != SECOND_MESSAGING)
     });
     if !items.is_empty() {
         insert(edits, &interfaces.folder, &before.name, &items)?;
@@ -103,9 +107,11 @@ pub(super) fn edit(
 }
 
 /// Copies all packages for a component that may have no world yet.
-pub(super) fn copy_all(edits: &mut Edits, part: &Part) {
+pub(super) fn copy_all(edits: &mut Edits, part: &Part, capabilities: &[Capability]) {
+    let mut imports = capabilities.iter().flat_map(|capability| capability.imports());
+    let has_second = imports.any(|id| folder_name(id) == SECOND_MESSAGING);
     let present = World::read(&part.interfaces()).map(|world| world.packages).unwrap_or_default();
-    copy_packages(edits, part, &present, |_| true);
+    copy_packages(edits, part, &present, |package| has_second || package != SECOND_MESSAGING);
 }
 
 /// Splits `wasi:io/poll@0.2.12` into its package, interface and version. A missing part is empty.

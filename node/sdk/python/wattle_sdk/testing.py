@@ -3,12 +3,14 @@
 import re
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 from ._error import Error
+from ._fakes import outbox
 from ._fakes.sql import Connection
 from ._fakes.state import state
 from ._host import to_bytes
-from .messages import Message, _lift
+from .messages import Message, Outcome, _lift, _lift_outcome
 
 
 def reset() -> None:
@@ -27,8 +29,9 @@ def set_secret(name: str, value: str | bytes) -> None:
 
 
 def advance(seconds: float) -> None:
-    """Advances the clock by which keys expire. It stands still otherwise."""
+    """Advances the clock by which keys and messages expire, and messages become due. It stands still otherwise."""
     state.now_ms += round(seconds * 1000)
+    outbox.catch_up()
 
 
 def use_outbox() -> None:
@@ -40,6 +43,35 @@ def published() -> list[Message]:
     """Takes the messages that were published since the last call."""
     taken, state.published = state.published, []
     return [_lift(message) for message in taken]
+
+
+def sent() -> list[tuple[str, Message]]:
+    """Takes the messages that were sent to one site since the last call, each with that site."""
+    taken = [one for one in state.outbox.sent if not one.is_taken]
+    for one in taken:
+        one.is_taken = True
+    return [(one.site, _lift(one.message)) for one in taken]
+
+
+def deliver(handler: Callable[[Message], None], message: Message, origin: str) -> Outcome:
+    """Passes a message from the site `origin` to a handler.
+
+    The outcome is `handled`, `parked` after a rejection, or `waiting` after any other exception. If the message is one
+    of `sent`, its sender sees that outcome too.
+    """
+    handling = state.handling = SimpleNamespace(origin=origin, rejection=None)
+    case: object = outbox.MessageOutcome_Handled()
+    try:
+        handler(message)
+    except Exception:
+        case = outbox.MessageOutcome_Waiting()
+    state.handling = None
+    if handling.rejection is not None:
+        case = outbox.MessageOutcome_Parked(handling.rejection)
+    for one in state.outbox.sent:
+        if _lift(one.message).id == message.id:
+            one.outcome = case
+    return _lift_outcome(case)
 
 
 def respond(subject: str, handler: Callable[[Message], None]) -> None:

@@ -3,6 +3,7 @@
 pub(crate) mod blobs;
 pub(crate) mod kv;
 pub(crate) mod messages;
+pub(crate) mod outbox;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 pub(crate) mod websockets;
@@ -23,6 +24,7 @@ pub(crate) struct State {
     pub(crate) outages: BTreeSet<Service>,
     pub(crate) now: Duration,
     pub(crate) broker: messages::Broker,
+    pub(crate) outbox: outbox::Outbox,
     pub(crate) clients: BTreeMap<String, websockets::Client>,
     buckets: BTreeMap<String, kv::Entries>,
     containers: BTreeMap<String, blobs::Objects>,

@@ -6,6 +6,7 @@ pub(crate) mod blobs;
 pub mod http;
 pub(crate) mod kv;
 pub mod messages;
+pub(crate) mod outbox;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 mod streams;

@@ -1,7 +1,11 @@
 //! Publishing and handling messages, and request and reply.
 
+mod outbox;
+
+use std::fmt::Display;
 use std::time::Duration;
 
+pub use outbox::{Destination, Outcome, Time, cancel, outcome, schedule, schedule_to, send};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -84,6 +88,21 @@ pub fn reply(body: impl AsRef<[u8]>) -> Result<()> {
     backend::reply(body.as_ref())
 }
 
+/// The site at which the message that is being handled was published, as [`send`] accepts it, if that is known.
+pub fn origin() -> Option<String> {
+    crate::backend::outbox::origin()
+}
+
+/// Fails the message that is being handled for good, whatever the handler returns. A durable message is parked at once.
+///
+/// It always returns an error, as in `message.json().or_else(messages::reject)?`.
+pub fn reject<T>(reason: impl Display) -> Result<T> {
+    let reason = reason.to_string();
+    crate::backend::outbox::reject(&reason)?;
+    Err(Error::other(reason))
+}
+
+pub(crate) const NO_MESSAGE: &str = "can't reject a message outside of its handler";
 pub(crate) const NO_REQUEST: &str =
     "can't reply, since the message is not a request: check `is_request` first";
 pub(crate) const ALREADY_REPLIED: &str = "can't reply to a request twice";

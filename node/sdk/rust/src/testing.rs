@@ -13,10 +13,11 @@ use std::time::Duration;
 #[cfg(feature = "sql")]
 pub use migrations::migrate;
 
+use crate::fakes::outbox::Handling;
 use crate::fakes::with;
 use crate::http::{self, IntoResponse, Request};
 use crate::log::Level;
-use crate::messages::Message;
+use crate::messages::{Message, Outcome};
 use crate::{Error, Result, websockets};
 
 /// A service that can have an outage.
@@ -57,13 +58,16 @@ pub fn set_available(service: Service, is_available: bool) {
     );
 }
 
-/// Advances the clock by which keys expire. It stands still otherwise.
+/// Advances the clock by which keys and messages expire, and scheduled messages become due. It stands still otherwise.
 pub fn advance(time: Duration) {
-    with(|state| state.now += time);
+    with(|state| {
+        state.now += time;
+        state.catch_up();
+    });
 }
 
-/// Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does.
-#[cfg(feature = "sql")]
+/// Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. Messages to
+/// one site and scheduled messages need it.
 pub fn use_outbox() {
     with(|state| state.broker.has_outbox = true);
 }
@@ -71,6 +75,42 @@ pub fn use_outbox() {
 /// Takes the messages that were published since the last call.
 pub fn published() -> Vec<Message> {
     with(|state| take(&mut state.broker.published))
+}
+
+/// Takes the messages that were sent to one site since the last call, each with that site.
+pub fn sent() -> Vec<(String, Message)> {
+    with(|state| {
+        let new = state.outbox.committed.sent.iter_mut().filter(|sent| !sent.is_taken);
+        let taken = new.map(|sent| {
+            sent.is_taken = true;
+            (sent.site.clone(), sent.message.clone())
+        });
+        taken.collect()
+    })
+}
+
+/// Passes a message from the site `origin` to a handler. The outcome is `Handled`, `Parked` after a rejection, or
+/// `Waiting` after any other error. If the message is one of [`sent`], its sender sees that outcome too.
+pub fn deliver<E>(
+    handler: impl FnOnce(Message) -> Result<(), E>,
+    message: Message,
+    origin: &str,
+) -> Outcome {
+    let id = message.id.clone();
+    with(|state| state.outbox.handling = Some(Handling { origin: origin.into(), rejection: None }));
+    let is_handled = handler(message).is_ok();
+    with(|state| {
+        let outcome = match state.outbox.handling.take().and_then(|handling| handling.rejection) {
+            Some(why) => Outcome::Parked(why),
+            None if is_handled => Outcome::Handled,
+            None => Outcome::Waiting,
+        };
+        let sent = state.outbox.committed.sent.iter_mut().find(|sent| sent.message.id == id);
+        if let Some(sent) = sent {
+            sent.outcome = outcome.clone();
+        }
+        outcome
+    })
 }
 
 /// Takes the messages that were sent to a WebSocket since the last call.

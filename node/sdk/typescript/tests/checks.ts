@@ -2,13 +2,17 @@
 
 import * as blobs from "#wattle/blobs";
 import * as config from "#wattle/config";
+import * as delivery from "#wattle/delivery";
 import { WattleError } from "#wattle/error";
 import type { Message } from "#wattle/handlers";
 import * as kv from "#wattle/kv";
 import * as messages from "#wattle/messages";
+import * as outbox from "#wattle/outbox";
 import * as requests from "#wattle/requests";
 import * as secrets from "#wattle/secrets";
 import * as sql from "#wattle/sql";
+
+const HOUR = 3_600_000;
 
 function equal<T>(actual: T, expected: NoInfer<T>): void {
   const show = (value: T) => JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}n` : part));
@@ -27,7 +31,26 @@ function fails(kind: string, work: () => unknown): void {
 
 export function receive(message: Message): void {
   if (requests.isRequest()) requests.reply(message.text().toUpperCase());
+  else if (message.subject === "checks.site") kv.open("events").set(`${parsed(message)} from ${delivery.origin()}`, true);
   else kv.open("events").set(String(message.json()), true);
+}
+
+function parsed(message: Message): unknown {
+  try {
+    return message.json();
+  } catch {
+    delivery.reject("not JSON");
+  }
+}
+
+/** The messages of the check `sending` that are handled or parked. */
+export function outcomes(): string[] {
+  const bucket = kv.open<string[]>("sent");
+  return bucket.keys().flatMap((name) => {
+    const [publisher = "", sequence = ""] = bucket.get(name) ?? [];
+    const { state, reason } = outbox.outcome({ publisher, sequence: BigInt(sequence) });
+    return state === "handled" || reason?.includes("not JSON") ? [`${name} ${state}`] : [];
+  });
 }
 
 export const checks = {
@@ -94,5 +117,44 @@ export const checks = {
     fails("no-request", () => requests.reply(""));
     messages.publishDurable("checks.note", '"durable"');
     equal(requests.request("checks.shout", "tea", 25_000).text(), "TEA");
+  },
+
+  scheduling() {
+    fails("invalid", () => outbox.schedule("", HOUR, "checks.note", ""));
+    fails("invalid", () => outbox.schedule("key", NaN, "checks.note", ""));
+    fails("bad-subject", () => outbox.schedule("key", HOUR, "checks..a b", ""));
+    equal(outbox.cancel("key"), false);
+    outbox.schedule("key", HOUR, "checks.note", "");
+    fails("not-found", () =>
+      sql.open().transaction(() => {
+        equal(outbox.cancel("key"), true);
+        outbox.schedule("other", 0, "checks.note", '"abandoned"');
+        config.require("other");
+      }));
+    equal(["key", "key", "other"].map(outbox.cancel), [true, false, false]);
+
+    sql.open().transaction(() => {
+      outbox.schedule("key", 0, "checks.note", '"replaced"');
+      outbox.schedule("key", new Date(0), "checks.note", '"scheduled"');
+    });
+  },
+
+  sending() {
+    equal(delivery.origin(), undefined);
+    fails("no-message", () => delivery.reject("no message"));
+    let abandoned = { publisher: "", sequence: 0n };
+    fails("not-found", () =>
+      sql.open().transaction(() => {
+        abandoned = outbox.send("default", "checks.site", '"abandoned"');
+        equal(outbox.outcome(abandoned), { state: "waiting" });
+        config.require("other");
+      }));
+    equal(outbox.outcome(abandoned), { state: "unknown" });
+
+    outbox.schedule("site", 0, "checks.site", '"later"', "default");
+    for (const [name, body] of Object.entries({ sent: '"sent"', malformed: "{" })) {
+      const { publisher, sequence } = outbox.send({ site: "default", deadline: HOUR }, "checks.site", body);
+      kv.open("sent").set(name, [publisher, String(sequence)]);
+    }
   },
 };

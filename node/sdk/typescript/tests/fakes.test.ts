@@ -3,15 +3,17 @@ import { beforeEach, test } from "node:test";
 import { Message, onMessage } from "#wattle/handlers";
 import * as kv from "#wattle/kv";
 import { publishDurable } from "#wattle/messages";
+import * as outbox from "#wattle/outbox";
 import * as sql from "#wattle/sql";
 import * as testing from "#wattle/testing";
-import { checks, receive } from "./checks.ts";
+import { checks, outcomes, receive } from "./checks.ts";
 
 beforeEach(() => {
   testing.reset();
   testing.setConfig("tax", "19");
   testing.setSecret("token", "sesame");
   testing.respond("checks.shout", receive);
+  testing.useOutbox();
 });
 
 for (const [name, check] of Object.entries(checks)) test(`the fakes pass a node's check of ${name}`, check);
@@ -30,10 +32,31 @@ test("migrations are applied by number and database", () => {
 });
 
 test("an outbox publishes only what commits", () => {
-  testing.useOutbox();
   assert.throws(() => sql.open().transaction((tx) => [publishDurable("abandoned", ""), tx.execute("nonsense")]));
   sql.open().transaction(() => publishDurable("committed", ""));
   assert.deepEqual(testing.published().map((message) => message.subject), ["committed"]);
+});
+
+test("the messages of the checks have the outcomes that they have on a node", async () => {
+  checks.scheduling();
+  checks.sending();
+  testing.published().forEach(receive);
+  for (const { site, message } of testing.sent()) await testing.deliver(receive, message, site);
+  assert.deepEqual(kv.open("events").keys(), ["later from default", "scheduled", "sent from default"]);
+  assert.deepEqual(outcomes(), ["malformed parked", "sent handled"]);
+});
+
+test("the clock publishes scheduled messages in order, and expires sent ones", () => {
+  outbox.schedule("b", 3, "second", "");
+  outbox.schedule("a", 2, "first", "");
+  const id = outbox.send({ site: "north", deadline: 2 }, "a", "");
+  testing.advance(1);
+  assert.deepEqual([testing.published(), outbox.outcome(id)], [[], { state: "waiting" }]);
+  testing.advance(2);
+  assert.deepEqual(testing.published().map((message) => message.subject), ["first", "second"]);
+  assert.deepEqual([outbox.cancel("a"), outbox.outcome(id)], [false, { state: "expired" }]);
+  testing.reset();
+  assert.throws(() => outbox.cancel("a"), { kind: "no-outbox" });
 });
 
 test("a handler's exception becomes the string of its interface", () =>

@@ -2,7 +2,7 @@
 
 import { onMessage, onTimer } from "#wattle/handlers";
 import * as kv from "#wattle/kv";
-import { checks, receive } from "./checks.ts";
+import { checks, outcomes, receive } from "./checks.ts";
 
 addEventListener("fetch", (event) => {
   const fetched = event as FetchEvent;
@@ -11,6 +11,7 @@ addEventListener("fetch", (event) => {
 
 async function route(request: Request): Promise<string[]> {
   if (request.url.endsWith("/events")) return kv.open("events").keys();
+  if (request.url.endsWith("/outcomes")) return outcomes();
   const failures = [];
   for (const [name, check] of Object.entries(checks)) {
     try {

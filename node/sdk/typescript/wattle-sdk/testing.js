@@ -3,6 +3,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { WattleError } from "./error.js";
+import { catchUp, hasId } from "./fakes/outbox.js";
 import { state } from "./fakes/state.js";
 import { Connection } from "./fakes/sql.js";
 import { toBytes } from "./internal.js";
@@ -26,14 +27,15 @@ export function setSecret(name, value) {
 }
 
 /**
- * Advances the clock by which keys expire. It stands still otherwise.
+ * Advances the clock by which keys and messages expire, and scheduled messages become due. It stands still otherwise.
  * @param {number} ms
  */
 export function advance(ms) {
   state.now += ms;
+  catchUp();
 }
 
-/** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. */
+/** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. `#wattle/outbox` needs it. */
 export function useOutbox() {
   state.hasOutbox = true;
 }
@@ -41,6 +43,33 @@ export function useOutbox() {
 /** Takes the messages that were published since the last call. */
 export function published() {
   return state.published.splice(0);
+}
+
+/** Takes the messages that were sent to one site since the last call, each with that site. */
+export function sent() {
+  const taken = state.outbox.sent.filter((one) => !one.isTaken);
+  for (const one of taken) one.isTaken = true;
+  return taken.map(({ site, message }) => ({ site, message }));
+}
+
+/**
+ * Passes a message from the site `origin` to a handler. The outcome is `handled`, `parked` after a rejection, or `waiting` after any
+ * other exception. If the message is one of `sent`, its sender sees that outcome too.
+ * @param {(message: import("./handlers.js").Message) => unknown} handler
+ * @param {import("./handlers.js").Message} message
+ * @param {string} origin
+ * @returns {Promise<import("./outbox.js").Outcome>}
+ */
+export async function deliver(handler, message, origin) {
+  /** @type {{ origin: string, rejection?: string }} */
+  const handling = (state.handling = { origin });
+  const isHandled = await (async () => handler(message))().then(() => true, () => false);
+  state.handling = undefined;
+  const reason = handling.rejection;
+  const tag = reason !== undefined ? "parked" : isHandled ? "handled" : "waiting";
+  const found = state.outbox.sent.find((one) => message.id && hasId(one, message.id));
+  if (found) found.outcome = { tag, val: reason };
+  return reason === undefined ? { state: tag } : { state: tag, reason };
 }
 
 /**

@@ -24,17 +24,20 @@ async fn passes_the_checks(mesh: &TestMesh, component: &Path) -> TestNode {
         mesh.write("app.toml", fs::read(paths::in_repository("node/sdk/tests/app.toml")).unwrap());
     run(&["apply", "--data", node.data().to_str().unwrap(), manifest.to_str().unwrap()]).await;
     let address = node.http().await;
-    let has_events = async |expected: &str| {
+    let responds = async |path: &str, expected: &str| {
         eventually(expected, wait::PATIENCE, async || {
-            let events = get(address, "localhost", "/events").await.text;
-            holds(events == expected, events)
+            let text = get(address, "localhost", path).await.text;
+            holds(text == expected, text)
         })
         .await;
     };
-    has_events(r#"["timer service"]"#).await;
+    responds("/events", r#"["timer service"]"#).await;
     let outcome = get(address, "localhost", "/checks").await.text;
     assert_eq!(outcome, r#"["passed"]"#, "{}", node.verb(["logs", "checks"]).await.ok());
-    has_events(r#"["durable","timer service"]"#).await;
+    let events =
+        r#"["durable","later from default","scheduled","sent from default","timer service"]"#;
+    responds("/events", events).await;
+    responds("/outcomes", r#"["malformed parked","sent handled"]"#).await;
     node
 }
 
@@ -43,7 +46,8 @@ async fn passes_in_a_new_project(language: &str, prepare: &str) {
     let mesh = TestMesh::new().await;
     let project = mesh.folder().join("checks");
     run(&["new", "-t", "http-keyvalue", "-l", language, project.to_str().unwrap()]).await;
-    let add = "add kv sql blobs messages subscription requests timers config secrets";
+    let add =
+        "add kv sql blobs messages subscription requests outbox delivery timers config secrets";
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("\"$0\" {add} && {prepare} && \"$0\" build")]).arg(paths::wattle());
     shell.env("SDK", paths::in_repository("node/sdk").join(language));

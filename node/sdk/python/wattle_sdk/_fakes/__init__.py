@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from . import blobs, kv, messages, sql
+from . import blobs, kv, messages, outbox, sql
 from .state import state as _state
 
 INTERFACES: dict[str, object] = {
@@ -12,6 +12,8 @@ INTERFACES: dict[str, object] = {
     "wasi:keyvalue/atomics@0.2.0-draft2": kv,
     "wasi:keyvalue/store@0.2.0-draft2": kv,
     "wattle:keyvalue/expiry@0.1.0": kv,
+    "wattle:messaging/delivery@0.2.0": outbox,
+    "wattle:messaging/outbox@0.2.0": outbox,
     "wattle:messaging/producer@0.1.0": messages,
     "wattle:requests/requester@0.1.0": messages,
     "wattle:requests/responder@0.1.0": messages,

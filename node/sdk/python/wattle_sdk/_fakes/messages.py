@@ -8,19 +8,17 @@ _replies: list[bytes | None] = []  # to each request that is being handled, inne
 
 
 def publish(subject: str, body: bytes) -> None:
-    state.published.append(_accept(subject, body))
+    state.published.append(accept(subject, body))
 
 
 def publish_durable(subject: str, body: bytes) -> object:
-    message = _accept(subject, body)
-    state.sequence += 1
-    message.id = SimpleNamespace(publisher="test", sequence=state.sequence)
+    message = numbered(accept(subject, body))
     (state.published if state.uncommitted is None else state.uncommitted).append(message)
     return message.id
 
 
 def request(subject: str, body: bytes, _timeout_ms: int) -> bytes:
-    message = _accept(subject, body)
+    message = accept(subject, body)
     if subject not in state.responders:
         raise Error("no-responders", f"no reply on `{subject}`: add a handler with `testing.respond`")
     cause = None
@@ -46,7 +44,13 @@ def reply(body: bytes) -> None:
     _replies[-1] = body
 
 
-def _accept(subject: str, body: bytes) -> SimpleNamespace:
+def numbered(message: SimpleNamespace) -> SimpleNamespace:
+    state.sequence += 1
+    message.id = SimpleNamespace(publisher="test", sequence=state.sequence)
+    return message
+
+
+def accept(subject: str, body: bytes) -> SimpleNamespace:
     if not re.fullmatch(r"[\w-]+(\.[\w-]+)*", subject, re.ASCII):
         raise Error("bad-subject", f"`{subject}` is not a subject: use letters, digits, - and _, separated by dots")
     return SimpleNamespace(subject=subject, body=body, id=None)

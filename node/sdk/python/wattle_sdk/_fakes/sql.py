@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 
 from .._error import Error
-from .state import state
+from .outbox import catch_up
+from .state import Tables, state
 
 # A parameter, or a literal or comment, in which `$1` is none.
 _TOKEN = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|\$(\d+)(?:::\w+)?""", re.DOTALL)
@@ -58,12 +59,18 @@ class Transaction(Session):
     def commit(self) -> None:
         self.query("COMMIT", [])
         state.published += state.uncommitted or []
-        self._is_open, state.uncommitted = False, None
+        state.outbox = state.draft or state.outbox
+        self._end()
 
     def roll_back(self) -> None:
         if self._is_open:
             self.database.rollback()
-            self._is_open, state.uncommitted = False, None
+            self._end()
+
+    def _end(self) -> None:
+        self._is_open = False
+        state.uncommitted = state.draft = None
+        catch_up()
 
 
 class Connection(Session):
@@ -83,4 +90,5 @@ class Connection(Session):
         self.query("BEGIN", [])
         if state.has_outbox and state.uncommitted is None:
             state.uncommitted = []
+            state.draft = Tables(list(state.outbox.sent), dict(state.outbox.scheduled))
         return Transaction(self.database)

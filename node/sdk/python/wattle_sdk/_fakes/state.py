@@ -1,6 +1,15 @@
 import sqlite3
 from collections.abc import Callable
+from dataclasses import dataclass
 from types import SimpleNamespace
+
+
+@dataclass
+class Tables:
+    """The messages of an outbox."""
+
+    sent: list[SimpleNamespace]
+    scheduled: dict[str, SimpleNamespace]
 
 
 class State:
@@ -18,6 +27,9 @@ class State:
         self.responders: dict[str, Callable[[SimpleNamespace], None]] = {}
         self.published: list[SimpleNamespace] = []
         self.uncommitted: list[SimpleNamespace] | None = None
+        self.outbox = Tables([], {})
+        self.draft: Tables | None = None  # the outbox as the open transaction sees it
+        self.handling: SimpleNamespace | None = None
         self.has_outbox = False
         self.sequence = 0
         self.now_ms = 0

@@ -14,13 +14,19 @@ type Responder = Rc<dyn Fn(Message) -> Result<()>>;
 pub(crate) struct Broker {
     pub(crate) published: Vec<Message>,
     pub(crate) responders: BTreeMap<String, Responder>,
-    #[cfg(feature = "sql")]
     pub(crate) has_outbox: bool,
     /// The durable messages of the open transaction, if there is an outbox.
     pub(super) uncommitted: Option<Vec<Message>>,
     /// The reply to each request that is being handled, innermost last.
     replies: Vec<Option<Vec<u8>>>,
     sequence: u64,
+}
+
+impl Broker {
+    pub(super) fn next_id(&mut self) -> MessageId {
+        self.sequence += 1;
+        MessageId { publisher: "test".into(), sequence: self.sequence }
+    }
 }
 
 pub(crate) fn publish(subject: &str, body: &[u8]) -> Result<()> {
@@ -32,9 +38,8 @@ pub(crate) fn publish(subject: &str, body: &[u8]) -> Result<()> {
 pub(crate) fn publish_durable(subject: &str, body: &[u8]) -> Result<MessageId> {
     let message = accept(subject, body)?;
     with(|state| {
-        let Broker { published, uncommitted, sequence, .. } = &mut state.broker;
-        *sequence += 1;
-        let id = MessageId { publisher: "test".into(), sequence: *sequence };
+        let id = state.broker.next_id();
+        let Broker { published, uncommitted, .. } = &mut state.broker;
         uncommitted.as_mut().unwrap_or(published).push(Message { id: Some(id.clone()), ..message });
         Ok(id)
     })
@@ -69,7 +74,7 @@ pub(crate) fn reply(body: &[u8]) -> Result<()> {
     })
 }
 
-fn accept(subject: &str, body: &[u8]) -> Result<Message> {
+pub(super) fn accept(subject: &str, body: &[u8]) -> Result<Message> {
     reach(Service::Messages)?;
     let is_token = |token: &str| {
         !token.is_empty() && token.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))

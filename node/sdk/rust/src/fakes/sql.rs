@@ -39,6 +39,7 @@ impl Session {
         with(|state| {
             if state.broker.has_outbox {
                 state.broker.uncommitted.get_or_insert_default();
+                state.outbox.draft.get_or_insert_with(|| state.outbox.committed.clone());
             }
         });
         Ok(Self { connection: Rc::clone(&self.connection), mode: Mode::Transaction.into() })
@@ -48,7 +49,11 @@ impl Session {
         self.script("COMMIT")?;
         self.mode.set(Mode::Ended);
         with(|state| {
-            state.broker.published.extend(state.broker.uncommitted.take().unwrap_or_default())
+            state.broker.published.extend(state.broker.uncommitted.take().unwrap_or_default());
+            if let Some(draft) = state.outbox.draft.take() {
+                state.outbox.committed = draft;
+            }
+            state.catch_up();
         });
         Ok(())
     }
@@ -115,7 +120,11 @@ impl Session {
             self.mode.set(Mode::Ended);
             // This fails only if SQLite has rolled back by itself.
             let _ = self.connection.execute_batch("ROLLBACK");
-            with(|state| state.broker.uncommitted = None);
+            with(|state| {
+                state.broker.uncommitted = None;
+                state.outbox.draft = None;
+                state.catch_up();
+            });
         }
     }
 }

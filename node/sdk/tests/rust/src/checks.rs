@@ -1,15 +1,16 @@
 //! The behaviour that the fakes share with a node.
 
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
+use wattle_sdk::messages::{Destination, MessageId, Outcome};
 use wattle_sdk::{Error, ErrorKind, Result, blobs, config, kv, messages, secrets, sql};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) fn all() -> Result<()> {
-    [settings, key_value, rows, transactions, objects, messaging]
+    [settings, key_value, rows, transactions, objects, messaging, scheduling, sending]
         .iter()
         .try_for_each(|check| check())
 }
@@ -135,4 +136,61 @@ fn messaging() -> Result<()> {
     messages::publish_durable("checks.note", messages::json(&"durable")?)?;
     assert_eq!(messages::request("checks.shout", "tea", Duration::from_secs(25))?, b"TEA");
     Ok(())
+}
+
+fn scheduling() -> Result<()> {
+    fails(messages::schedule("", HOUR, "checks.note", ""), ErrorKind::Invalid);
+    fails(messages::schedule("key", HOUR, "checks..a b", ""), ErrorKind::Invalid);
+    assert!(!messages::cancel("key")?);
+    messages::schedule("key", HOUR, "checks.note", "")?;
+    let abandoned = sql::open("default")?.transaction(|_| {
+        assert!(messages::cancel("key")?);
+        messages::schedule("other", Duration::ZERO, "checks.note", messages::json(&"abandoned")?)?;
+        Err::<(), _>(Error::other("abandoned"))
+    });
+    fails(abandoned, ErrorKind::Other);
+    assert!(messages::cancel("key")? && !messages::cancel("key")? && !messages::cancel("other")?);
+
+    sql::open("default")?.transaction(|_| {
+        messages::schedule("key", Duration::ZERO, "checks.note", messages::json(&"replaced")?)?;
+        messages::schedule("key", UNIX_EPOCH, "checks.note", messages::json(&"scheduled")?)
+    })
+}
+
+fn sending() -> Result<()> {
+    assert_eq!(messages::origin(), None);
+    fails(messages::reject::<()>("no message"), ErrorKind::Invalid);
+    let transaction = sql::open("default")?.begin()?;
+    let abandoned = messages::send("default", "checks.site", messages::json(&"abandoned")?)?;
+    assert_eq!(messages::outcome(&abandoned)?, Outcome::Waiting);
+    drop(transaction);
+    assert_eq!(messages::outcome(&abandoned)?, Outcome::Unknown);
+
+    messages::schedule_to(
+        "default",
+        "site",
+        Duration::ZERO,
+        "checks.site",
+        messages::json(&"later")?,
+    )?;
+    let to = Destination::new("default").deadline(HOUR);
+    for (name, body) in [("sent", messages::json(&"sent")?), ("malformed", "{".into())] {
+        let MessageId { publisher, sequence } = messages::send(to.clone(), "checks.site", body)?;
+        kv::open("sent")?.set(name, (publisher, sequence))?;
+    }
+    Ok(())
+}
+
+/// The messages of [`sending`] that are handled or parked.
+pub(crate) fn outcomes() -> Result<Vec<String>> {
+    let (bucket, mut all) = (kv::open("sent")?, Vec::new());
+    for name in bucket.keys()? {
+        let (publisher, sequence) = bucket.get(&name)?.unwrap();
+        match messages::outcome(&MessageId { publisher, sequence })? {
+            Outcome::Handled => all.push(format!("{name} handled")),
+            Outcome::Parked(why) if why.contains("not JSON") => all.push(format!("{name} parked")),
+            _ => {}
+        }
+    }
+    Ok(all)
 }

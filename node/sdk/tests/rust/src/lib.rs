@@ -17,6 +17,7 @@ fn route(request: Request) -> Result<Option<Json<Vec<String>>>> {
     Ok(Some(Json(match request.segments()[..] {
         ["checks"] => checks::all().map(|()| vec!["passed".into()])?,
         ["events"] => kv::open("events")?.keys()?,
+        ["outcomes"] => checks::outcomes()?,
         ["echo", word] => vec![http::decode(word)?.into(), request.json()?],
         _ => return Ok(None),
     })))
@@ -25,6 +26,11 @@ fn route(request: Request) -> Result<Option<Json<Vec<String>>>> {
 fn on_message(message: messages::Message) -> Result<()> {
     if messages::is_request() {
         return messages::reply(message.text()?.to_uppercase());
+    }
+    if message.subject == "checks.site" {
+        let text: String = message.json().or_else(|_| messages::reject("not JSON"))?;
+        let origin = messages::origin().unwrap_or_default();
+        return kv::open("events")?.set(&format!("{text} from {origin}"), true);
     }
     log::info!("received {}", message.subject);
     kv::open("events")?.set(&message.json::<String>()?, true)

@@ -11,14 +11,19 @@ fn the_fakes_pass_the_checks_of_a_real_node() -> Result<()> {
     testing::set_config("tax", 19);
     testing::set_secret("token", "sesame");
     testing::respond("checks.shout", on_message);
+    testing::use_outbox();
     checks::all()?;
+    for (site, message) in testing::sent() {
+        testing::deliver(on_message, message, &site);
+    }
+    assert_eq!(checks::outcomes()?, ["malformed parked", "sent handled"]);
     testing::published().into_iter().try_for_each(on_message)?;
     on_timer(timers::Firing::new("service"))?;
     assert_eq!(
         testing::request(route, "GET", "/events", "")?.body(),
-        r#"["durable","timer service"]"#
+        r#"["durable","later from default","scheduled","sent from default","timer service"]"#
     );
-    assert_eq!(testing::logged(), [(log::Level::Info, "received checks.note".into())]);
+    assert_eq!(testing::logged(), vec![(log::Level::Info, "received checks.note".into()); 2]);
     Ok(())
 }
 
@@ -69,6 +74,28 @@ fn an_outbox_publishes_only_what_commits() -> Result<()> {
     db.transaction(|_| messages::publish_durable("committed", ""))?;
     let [message] = testing::published().try_into().unwrap();
     assert_eq!(message.subject, "committed");
+    Ok(())
+}
+
+#[test]
+fn the_clock_publishes_scheduled_messages_in_order_and_expires_sent_ones() -> Result<()> {
+    let seconds = Duration::from_secs;
+    checks::fails(messages::cancel("key"), ErrorKind::NotFound);
+    testing::use_outbox();
+    messages::schedule("b", seconds(3), "second", "")?;
+    messages::schedule("a", seconds(2), "first", "")?;
+    let id = messages::send(messages::Destination::new("north").deadline(seconds(2)), "a", "")?;
+
+    testing::advance(seconds(1));
+    assert_eq!(
+        (testing::published(), messages::outcome(&id)?),
+        (vec![], messages::Outcome::Waiting)
+    );
+    testing::advance(seconds(2));
+    let subjects: Vec<_> = testing::published().into_iter().map(|one| one.subject).collect();
+    assert_eq!(subjects, ["first", "second"]);
+    assert_eq!(messages::outcome(&id)?, messages::Outcome::Expired);
+    assert!(!messages::cancel("a")?);
     Ok(())
 }
 

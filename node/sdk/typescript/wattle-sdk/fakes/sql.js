@@ -1,6 +1,7 @@
 // SQLite in memory, with a node's rules for parameters, transactions and errors.
 
 import { lower } from "../rows.js";
+import { catchUp } from "./outbox.js";
 import { failure, state } from "./state.js";
 
 /** @import { Database } from "sql.js" */
@@ -54,7 +55,8 @@ class Session {
   abort() {
     if (openTransactions.get(this.database) !== this) return;
     openTransactions.delete(this.database);
-    state.uncommitted = undefined;
+    state.uncommitted = state.draft = undefined;
+    catchUp();
     // The savepoint begins a transaction if SQLite has rolled back by itself.
     this.database.exec("SAVEPOINT ending; ROLLBACK");
   }
@@ -90,7 +92,10 @@ export class Connection extends Session {
     this.script("BEGIN");
     const transaction = new Transaction(this.database);
     openTransactions.set(this.database, transaction);
-    if (state.hasOutbox) state.uncommitted ??= [];
+    if (state.hasOutbox) {
+      state.uncommitted ??= [];
+      state.draft ??= { sent: [...state.outbox.sent], scheduled: [...state.outbox.scheduled] };
+    }
     return transaction;
   }
 }
@@ -104,7 +109,9 @@ export class Transaction extends Session {
     transaction.script("COMMIT");
     openTransactions.delete(transaction.database);
     state.published.push(...(state.uncommitted ?? []));
-    state.uncommitted = undefined;
+    state.outbox = state.draft ?? state.outbox;
+    state.uncommitted = state.draft = undefined;
+    catchUp();
   }
 }
 

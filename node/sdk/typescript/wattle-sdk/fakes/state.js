@@ -1,6 +1,7 @@
 // The data of the fakes. Each fake has the same exports as the module of its name in `host`.
 
 /** @import { Message } from "../handlers.js" */
+/** @import { Tables } from "./outbox.js" */
 
 class State {
   /** @type {Map<string, string>} */ config = new Map();
@@ -11,6 +12,9 @@ class State {
   /** @type {Map<string, (message: Message) => unknown>} */ responders = new Map();
   /** @type {Message[]} */ published = [];
   /** @type {Message[] | undefined} */ uncommitted;
+  /** @type {Tables} */ outbox = { sent: [], scheduled: [] };
+  /** @type {Tables | undefined} The outbox as the open transaction sees it. */ draft;
+  /** @type {{ origin: string, rejection?: string } | undefined} */ handling;
   hasOutbox = false;
   sequence = 0n;
   now = 0;

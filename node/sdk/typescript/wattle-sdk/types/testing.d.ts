@@ -10,14 +10,28 @@ export declare function setConfig(name: string, value: string): void;
  */
 export declare function setSecret(name: string, value: string | Uint8Array): void;
 /**
- * Advances the clock by which keys expire. It stands still otherwise.
+ * Advances the clock by which keys and messages expire, and scheduled messages become due. It stands still otherwise.
  * @param {number} ms
  */
 export declare function advance(ms: number): void;
-/** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. */
+/** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. `#wattle/outbox` needs it. */
 export declare function useOutbox(): void;
 /** Takes the messages that were published since the last call. */
 export declare function published(): import("./handlers.js").Message[];
+/** Takes the messages that were sent to one site since the last call, each with that site. */
+export declare function sent(): {
+    site: string;
+    message: import("./handlers.js").Message;
+}[];
+/**
+ * Passes a message from the site `origin` to a handler. The outcome is `handled`, `parked` after a rejection, or `waiting` after any
+ * other exception. If the message is one of `sent`, its sender sees that outcome too.
+ * @param {(message: import("./handlers.js").Message) => unknown} handler
+ * @param {import("./handlers.js").Message} message
+ * @param {string} origin
+ * @returns {Promise<import("./outbox.js").Outcome>}
+ */
+export declare function deliver(handler: (message: import("./handlers.js").Message) => unknown, message: import("./handlers.js").Message, origin: string): Promise<import("./outbox.js").Outcome>;
 /**
  * Passes the requests on `subject` to a message handler, which must reply before its first `await`.
  * @param {string} subject

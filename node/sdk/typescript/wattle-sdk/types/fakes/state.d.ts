@@ -1,5 +1,7 @@
 import type { Message } from "../handlers.js";
+import type { Tables } from "./outbox.js";
 /** @import { Message } from "../handlers.js" */
+/** @import { Tables } from "./outbox.js" */
 declare class State {
     /** @type {Map<string, string>} */ config: Map<string, string>;
     /** @type {Map<string, Uint8Array>} */ secrets: Map<string, Uint8Array>;
@@ -14,6 +16,12 @@ declare class State {
     /** @type {Map<string, (message: Message) => unknown>} */ responders: Map<string, (message: Message) => unknown>;
     /** @type {Message[]} */ published: Message[];
     /** @type {Message[] | undefined} */ uncommitted: Message[] | undefined;
+    /** @type {Tables} */ outbox: Tables;
+    /** @type {Tables | undefined} The outbox as the open transaction sees it. */ draft: Tables | undefined;
+    /** @type {{ origin: string, rejection?: string } | undefined} */ handling: {
+        origin: string;
+        rejection?: string;
+    } | undefined;
     hasOutbox: boolean;
     sequence: bigint;
     now: number;

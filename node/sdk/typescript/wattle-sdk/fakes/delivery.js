@@ -1,0 +1,8 @@
+import { failure, state } from "./state.js";
+
+export const origin = () => state.handling?.origin;
+
+export function reject(/** @type {string} */ reason) {
+  if (!state.handling) throw failure("no-message", "no message is being handled: call the handler with testing.deliver");
+  state.handling.rejection ??= reason;
+}

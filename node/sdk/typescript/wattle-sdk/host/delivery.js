@@ -1,0 +1,1 @@
+export { origin, reject } from "wattle:messaging/delivery@0.2.0";

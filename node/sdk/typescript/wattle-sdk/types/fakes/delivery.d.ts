@@ -1,0 +1,2 @@
+export declare const origin: () => string | undefined;
+export declare function reject(/** @type {string} */ reason: string): void;
