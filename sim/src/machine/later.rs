@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest};
-use wattle_mesh_core::outbox::{LaterQueue, LaterStep, OutboxWriter, log_stores};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlOperation, SqlReply};
+use wattle_mesh_core::outbox::{LaterQueue, LaterStep, LogName, OutboxWriter, log_stores};
 use wattle_mesh_core::time::Time;
 
 use super::{Cx, Machine, Wake};
-use crate::wasm::{StoreCall, StoreContext, StoreRequest};
-
-/// Timeout of one statement of a move.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum interval between two looks at the wall clock while a message is scheduled. A real node looks more often.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,8 +20,7 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The scheduled messages of one node's databases.
 #[derive(Debug, Default)]
 pub(super) struct SimLater {
-    /// By provider and database.
-    queues: BTreeMap<(ComponentId, String), LaterQueue>,
+    queues: BTreeMap<LogName, LaterQueue>,
     /// The earliest wake-up that is requested.
     wakes: Option<Time>,
     /// Created for the first transaction, so that other apps draw no random number for it.
@@ -47,8 +42,8 @@ impl Machine {
         let mut waits = Vec::new();
         for store in stores {
             for database in self.stores.databases(&store) {
-                let key = (store.clone(), database);
-                let new = || LaterQueue::new(store.clone(), key.1.clone());
+                let key = LogName { store: store.clone(), database };
+                let new = || LaterQueue::new(store.clone(), key.database.clone());
                 let mut queue = before.remove(&key).unwrap_or_else(new);
                 let dues = scheduled.iter().filter(|(of, _)| *of == key);
                 dues.for_each(|(_, due)| queue.note(*due));
@@ -70,7 +65,7 @@ impl Machine {
 
     fn step_later_queue(
         &mut self,
-        database: &(ComponentId, String),
+        database: &LogName,
         queue: &mut LaterQueue,
         cx: &mut Cx<'_>,
     ) -> Result<(), SqlError> {
@@ -82,7 +77,7 @@ impl Machine {
                 next = queue.handle(cx.wall, result, self.later.writer.as_ref().unwrap_or(&unused));
             }
             if let Some(transaction) = open {
-                _ = self.run_later_sql(database, SqlOperation::RollBack(transaction), cx);
+                _ = self.execute_in_log(database, SqlOperation::RollBack(transaction), cx);
             }
             next?;
         }
@@ -91,7 +86,7 @@ impl Machine {
 
     fn perform_later_step(
         &mut self,
-        database: &(ComponentId, String),
+        database: &LogName,
         step: LaterStep,
         open: &mut Option<u64>,
         cx: &mut Cx<'_>,
@@ -102,11 +97,11 @@ impl Machine {
                     Some(transaction) => SqlOperation::RunIn(transaction, statement),
                     None => SqlOperation::Run(statement),
                 };
-                self.run_later_sql(database, operation, cx)
+                self.execute_in_log(database, operation, cx)
             }
             LaterStep::Begin => {
                 self.later.writer.get_or_insert_with(|| OutboxWriter::new(cx.rng.random()));
-                let reply = self.run_later_sql(database, SqlOperation::Begin, cx)?;
+                let reply = self.execute_in_log(database, SqlOperation::Begin, cx)?;
                 if let SqlReply::Begun { transaction, .. } = reply {
                     *open = Some(transaction);
                 }
@@ -114,32 +109,10 @@ impl Machine {
             }
             LaterStep::Commit => {
                 let commit = SqlOperation::Commit(open.take().unwrap_or_default());
-                let reply = self.run_later_sql(database, commit, cx);
+                let reply = self.execute_in_log(database, commit, cx);
                 self.step_relays(true, cx);
                 reply
             }
         }
-    }
-
-    fn run_later_sql(
-        &self,
-        (store, database): &(ComponentId, String),
-        operation: SqlOperation,
-        cx: &Cx<'_>,
-    ) -> Result<SqlReply, SqlError> {
-        let request = StoreRequest::Sql(SqlRequest { database: database.clone(), operation });
-        let call = StoreCall { source: store.clone(), origin: self.me, request, data: Vec::new() };
-        let context = StoreContext {
-            node: self.me,
-            now: cx.now,
-            wall: Duration::from_millis(cx.wall.0),
-            waited: Duration::ZERO,
-            time_left: STATEMENT_TIMEOUT,
-            // The statements of a move are not random.
-            seed: 0,
-            is_gone: &|_| false,
-        };
-        let locked = || SqlError::new(SqlErrorKind::Busy, "the database is locked");
-        self.stores.run_sql(store, &call, &context).ok_or_else(locked)
     }
 }

@@ -174,7 +174,7 @@ impl Machine {
         self.execute_in_log(log, SqlOperation::Run(query), cx)
     }
 
-    fn execute_in_log(
+    pub(super) fn execute_in_log(
         &self,
         log: &LogName,
         operation: SqlOperation,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::Notify;
@@ -16,13 +15,9 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::outbox::{LaterQueue, LaterStep, OutboxWriter, log_stores};
 use wattle_mesh_net::WallClock;
-use wattle_node_providers::backends::LocalProvider;
-use wattle_node_providers::sql::{
-    Databases, MAX_TRANSACTION_TIME, Transaction, is_over, open_databases,
-};
-use wattle_node_storage::state::GatePass;
+use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, Transaction, is_over};
 
-use super::{ProviderHost, StoreEntry};
+use super::ProviderHost;
 
 /// Maximum interval between two looks at the wall clock while a message is scheduled. The clock may be set at any time.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -125,8 +120,8 @@ impl ProviderHost {
         None
     }
 
-    async fn has_scheduled(&self, store: &ComponentId) -> Result<bool> {
-        let (databases, _pass) = self.open_outbox(store).await?;
+    async fn has_scheduled(&self, store: &ComponentId) -> Result<bool, SqlError> {
+        let (databases, _pass) = self.open_served(store).await?;
         for name in databases.names().unwrap_or_default() {
             let result = databases.run(&name, LaterQueue::earliest_query()).await;
             if LaterQueue::earliest(result)?.is_some() {
@@ -154,21 +149,6 @@ impl ProviderHost {
 
     fn is_serving(&self, desired: &DesiredState, store: &ComponentId) -> bool {
         matches!(desired.target(store), Ok(Target::Provider(spec)) if self.serves_store(store, spec))
-    }
-
-    /// Opens the databases as a request does. A move of the store waits for the pass.
-    async fn open_outbox(
-        &self,
-        store: &ComponentId,
-    ) -> Result<(Arc<dyn Databases>, Option<GatePass>)> {
-        let desired = self.state.desired();
-        let Target::Provider(spec) = desired.target(store)? else { bail!("it is not a provider") };
-        let backend = self.served_backend(store, spec)?;
-        let server = LocalProvider::Backend(backend);
-        let StoreEntry::Served(pass) = self.enter_store(store, &server).await? else {
-            bail!("it has moved")
-        };
-        Ok((open_databases(self, store, backend).await?, pass))
     }
 }
 
@@ -246,7 +226,7 @@ impl LaterDriver {
                 continue;
             }
 
-            let why = self.step().await.err().map(|error| format!("{error:#}"));
+            let why = self.step().await.err().map(|error| error.why);
             if let Some(why) = why.as_ref().filter(|_| why != problem) {
                 tracing::warn!(store = %self.store, why, "can't look for scheduled messages that are due; retrying");
             }
@@ -256,14 +236,14 @@ impl LaterDriver {
     }
 
     /// Performs the work that is due in each database.
-    async fn step(&self) -> Result<()> {
-        let (databases, _pass) = self.providers.open_outbox(&self.store).await?;
+    async fn step(&self) -> Result<(), SqlError> {
+        let (databases, _pass) = self.providers.open_served(&self.store).await?;
         let names = self.queues.lock().list(&self.store, &*databases);
         let mut result = Ok(());
         for name in names {
             result = result.and(self.step_database(&*databases, &name).await);
         }
-        Ok(result?)
+        result
     }
 
     async fn step_database(&self, databases: &dyn Databases, name: &str) -> Result<(), SqlError> {

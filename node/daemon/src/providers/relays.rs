@@ -110,6 +110,7 @@ impl ProviderHost {
         stores.retain(
             |store| matches!(desired.target(store), Ok(Target::Provider(spec)) if self.serves_store(store, spec)),
         );
+        self.check_later(&desired, &stores);
         let mut relays = self.relays.lock();
         relays.retain(|store, _| stores.contains(store));
         for store in stores {
@@ -144,6 +145,7 @@ pub(crate) async fn follow_outboxes(
         }
     }
     providers.relays.lock().clear();
+    providers.later.clear();
 }
 
 /// Drives the logs of the databases of `store`.
@@ -308,7 +310,7 @@ impl ProviderHost {
     }
 
     /// Opens the databases as a request does. A move of the store waits for the pass.
-    async fn open_served(
+    pub(super) async fn open_served(
         &self,
         store: &ComponentId,
     ) -> Result<(Arc<dyn Databases>, Option<GatePass>), SqlError> {

@@ -14,7 +14,7 @@ use wattle_contracts::provider::{
 use wattle_contracts::record::ProviderKind;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::outbox::LaterQueue;
+use wattle_mesh_core::outbox::{LaterQueue, LogName};
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext};
 
@@ -44,8 +44,8 @@ pub(crate) struct StoreServer {
     /// The data of the stores in `majority` mode that the node leads.
     mounted: BTreeMap<ComponentId, DiskStores>,
     pending: BTreeMap<u64, PendingRequest>,
-    /// The due times of the statements that may have scheduled a message, each with its provider and database.
-    scheduled: Vec<((ComponentId, String), UnixMillis)>,
+    /// The due times of the statements that may have scheduled a message, each with its database.
+    scheduled: Vec<(LogName, UnixMillis)>,
 }
 
 #[derive(Debug)]
@@ -160,8 +160,8 @@ impl StoreServer {
         !self.scheduled.is_empty()
     }
 
-    /// Takes the due times of those statements, each with its provider and database.
-    pub(crate) fn take_scheduled(&mut self) -> Vec<((ComponentId, String), UnixMillis)> {
+    /// Takes the due times of those statements, each with its database.
+    pub(crate) fn take_scheduled(&mut self) -> Vec<(LogName, UnixMillis)> {
         std::mem::take(&mut self.scheduled)
     }
 
@@ -214,7 +214,8 @@ impl StoreServer {
             && let SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) = operation
             && let Some(due) = LaterQueue::due_of(statement, UnixMillis(0).plus(context.wall))
         {
-            self.scheduled.push(((pending.store.0, database.clone()), due));
+            let name = LogName { store: pending.store.0, database: database.clone() };
+            self.scheduled.push((name, due));
         }
         Some(respond(response))
     }
