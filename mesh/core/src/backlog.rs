@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::id::{AppName, Labels};
+use wattle_contracts::trust::UnixMillis;
 
-use crate::outbox::GroupStatus;
+use crate::outbox::{GroupStatus, LostMessages};
 use crate::statement::Backlog;
 use crate::time::Time;
 
@@ -23,6 +24,10 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The prefix of the label that carries the backlog for an app.
 const LABEL: &str = "wattle.backlog.";
 
+/// The prefix of the label with the period of an app's gaps. It begins with [`LABEL`], so a node of 0.3 hides it, and finds
+/// no backlog in it.
+const LOST_LABEL: &str = "wattle.backlog.lost.";
+
 /// Age of its oldest message from which a queue counts as waiting.
 const MIN_AGE: Duration = Duration::from_secs(3);
 
@@ -30,7 +35,7 @@ const MIN_AGE: Duration = Duration::from_secs(3);
 const MIN_INTERVAL: Duration = Duration::from_secs(4);
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
 
-/// Maximum number of apps in an announcement. Those with the most messages are kept.
+/// Maximum number of apps in an announcement. Those with gaps are kept, and then those with the most messages.
 const MAX_APPS: usize = 64;
 
 /// The last announcement of one node.
@@ -71,9 +76,9 @@ impl BacklogAnnouncer {
     }
 }
 
-/// The apps with a backlog, each with whether messages wait and whether any are parked.
-fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, bool, bool)> {
-    backlogs.iter().map(|(app, backlog)| (app, backlog.waiting > 0, backlog.parked > 0))
+/// The apps with a backlog, each with whether messages wait, are parked, and are lost.
+fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, [bool; 3])> {
+    backlogs.iter().map(|(app, it)| (app, [it.waiting > 0, it.parked > 0, it.lost.is_some()]))
 }
 
 fn count(groups: &[GroupStatus]) -> Backlogs {
@@ -81,21 +86,36 @@ fn count(groups: &[GroupStatus]) -> Backlogs {
     for group in groups {
         let waiting =
             if group.oldest.is_some_and(|age| age >= MIN_AGE) { group.waiting } else { 0 };
-        if waiting > 0 || group.parked > 0 {
+        if waiting > 0 || group.parked > 0 || !group.lost.is_empty() {
             let backlog = backlogs.entry(group.group.app.clone()).or_default();
             backlog.waiting += waiting as u64;
             backlog.parked += group.parked as u64;
+            backlog.lost = period(backlog.lost.iter().chain(&group.lost));
         }
     }
     let mut largest: Vec<_> = backlogs.into_iter().collect();
-    largest.sort_by_key(|(_, backlog)| Reverse((backlog.parked, backlog.waiting)));
+    largest.sort_by_key(|(_, it)| Reverse((it.lost.is_some(), it.parked, it.waiting)));
     largest.into_iter().take(MAX_APPS).collect()
+}
+
+/// The period that covers all `gaps`.
+pub fn period<'a>(gaps: impl Iterator<Item = &'a LostMessages>) -> Option<LostMessages> {
+    gaps.copied().reduce(|all, gap| LostMessages {
+        after: all.after.min(gap.after),
+        until: all.until.max(gap.until),
+    })
 }
 
 /// Adds a node's backlog to its labels.
 pub fn announce(labels: &mut Labels, backlogs: &Backlogs) {
-    for (app, Backlog { waiting, parked }) in backlogs {
-        labels.insert(format!("{LABEL}{app}"), format!("{waiting}/{parked}"));
+    for (app, backlog @ Backlog { waiting, parked, lost }) in backlogs {
+        if backlog.has_messages() {
+            labels.insert(format!("{LABEL}{app}"), format!("{waiting}/{parked}"));
+        }
+        if let Some(LostMessages { after, until }) = lost {
+            let after = after.map(|after| after.0.to_string()).unwrap_or_default();
+            labels.insert(format!("{LOST_LABEL}{app}"), format!("{after}-{}", until.0));
+        }
     }
 }
 
@@ -106,9 +126,19 @@ pub fn take(labels: &mut Labels) -> Backlogs {
         let (waiting, parked) = text.split_once('/')?;
         // Narrow numbers, so that no node can make a sum overflow.
         let number = |text: &str| Some(text.parse::<u64>().ok()?.min(u32::MAX.into()));
-        Some((app, Backlog { waiting: number(waiting)?, parked: number(parked)? }))
+        Some((app, Backlog { waiting: number(waiting)?, parked: number(parked)?, lost: None }))
     };
-    let backlogs = labels.iter().filter_map(read).take(MAX_APPS).collect();
+    let read_lost = |(key, text): (&String, &String)| {
+        let app: AppName = key.strip_prefix(LOST_LABEL)?.parse().ok()?;
+        let (after, until) = text.split_once('-')?;
+        let time = |text: &str| text.parse().ok().map(UnixMillis);
+        Some((app, LostMessages { after: time(after), until: time(until)? }))
+    };
+
+    let mut backlogs: Backlogs = labels.iter().filter_map(read).take(MAX_APPS).collect();
+    for (app, lost) in labels.iter().filter_map(read_lost).take(MAX_APPS) {
+        backlogs.entry(app).or_default().lost = Some(lost);
+    }
     labels.retain(|key, _| !key.starts_with(LABEL));
     backlogs
 }
@@ -124,7 +154,7 @@ mod tests {
     }
 
     fn backlogs(waiting: u64, parked: u64) -> Backlogs {
-        let one = ("chain".parse().unwrap(), Backlog { waiting, parked });
+        let one = ("chain".parse().unwrap(), Backlog { waiting, parked, lost: None });
         Some(one).filter(|_| waiting + parked > 0).into_iter().collect()
     }
 
@@ -136,6 +166,22 @@ mod tests {
         let times: Vec<u64> = (0..400).filter(|second| announces(*second, second + 1)).collect();
         assert_eq!(times, [0, 4, 12, 28, 60, 124, 244, 364]);
         assert!(announces(400, 0));
+    }
+
+    #[test]
+    fn a_gap_is_announced_in_a_label_of_its_own() {
+        for (waiting, after) in [(0, None), (3, Some(UnixMillis(5)))] {
+            let lost = Some(LostMessages { after, until: UnixMillis(9) });
+            let said = [("chain".parse().unwrap(), Backlog { waiting, parked: 0, lost })].into();
+            let mut labels = Labels::new();
+            announce(&mut labels, &said);
+
+            // A node of 0.3 reads the labels with a slash, and hides all with this prefix.
+            let released: Vec<_> = labels.values().filter(|text| text.contains('/')).collect();
+            assert_eq!(released, if waiting > 0 { vec!["3/0"] } else { Vec::new() });
+            assert!(labels.keys().all(|key| key.starts_with("wattle.backlog.")));
+            assert_eq!(take(&mut labels), said);
+        }
     }
 
     proptest! {

@@ -51,6 +51,7 @@ mod refused;
 pub mod request;
 mod router;
 mod sequence_map;
+mod single;
 mod space;
 mod status;
 mod stranded;
@@ -85,6 +86,7 @@ pub use self::inbox_entry::inbox_entry;
 pub use self::later::{LaterQueue, LaterStep};
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::log::Logs;
+pub use self::log::Remaining;
 pub use self::log::{
     Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogId, LogName, LogOutput,
     LogTask, LostMessages, MessageOutcome, Order, OrderError, Replay, Routes, SkippedRow,
@@ -98,6 +100,7 @@ pub use self::reach::{DeliveryCandidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
 pub use self::router::{MessageRouter, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;
+pub use self::single::{HeldMessage, MessageError, MessageState};
 pub use self::space::{Full, PublishedThrough, is_within_share};
 use self::space::{Held, Space};
 pub use self::status::{GapStatus, GroupStatus, ParkedMessage};

@@ -7,6 +7,7 @@ use wattle_contracts::id::{ComponentId, Digest, Labels};
 pub use wattle_contracts::record::Declaration;
 
 use super::membership::{LEFT, reach};
+use super::outbox::LostMessages;
 
 /// The description of a node. Changes rarely.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -48,6 +49,16 @@ pub struct Backlog {
     pub waiting: u64,
     /// The number of messages that wait for an operator.
     pub parked: u64,
+    /// The period that covers the gaps of the app's inboxes in the node's logs, until they are dismissed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<LostMessages>,
+}
+
+impl Backlog {
+    /// Whether any message waits or is parked.
+    pub fn has_messages(&self) -> bool {
+        self.waiting > 0 || self.parked > 0
+    }
 }
 
 /// The load of a node. Changes constantly.

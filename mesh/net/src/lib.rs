@@ -63,9 +63,9 @@ pub use libp2p::Multiaddr;
 pub use line::{ByteCount, Traffic, TrafficKind};
 pub use mesh::Mesh;
 pub use messages::{
-    CarryError, DeliveredMessage, KeptMessage, LogError, LogHost, LogStep, MeshPublishError,
-    MessageCounts, MessageHandler, MessageStore, Messenger, NotTaken, OpenLog, StoredMessages,
-    TakenMessages,
+    CarryError, ChangeError, DeliveredMessage, KeptMessage, LogError, LogHost, LogStep,
+    MeshPublishError, MessageCounts, MessageHandler, MessageStore, Messenger, NotTaken, OpenLog,
+    StoredMessages, TakenMessages,
 };
 pub use metrics::{MetricsSnapshot, OutcomesSnapshot};
 pub use probe::Probed;

@@ -41,6 +41,7 @@ use wattle_mesh_core::outbox::{
 use wattle_mesh_core::time::Time;
 
 pub use self::carried::{CarryError, TakenMessages};
+pub use self::changes::ChangeError;
 pub use self::counts::MessageCounts;
 use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;

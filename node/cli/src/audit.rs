@@ -330,7 +330,7 @@ impl Export {
 }
 
 /// Parses an RFC 3339 timestamp or an age into milliseconds since the Unix epoch.
-fn moment(text: &str) -> Result<u64, String> {
+pub(super) fn moment(text: &str) -> Result<u64, String> {
     let at = match humantime::parse_rfc3339_weak(text) {
         Ok(at) => at,
         Err(_) => {

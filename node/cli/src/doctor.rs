@@ -3,6 +3,7 @@
 mod bundles;
 mod closings;
 mod machine;
+mod messages;
 mod network;
 mod report;
 #[cfg(test)]
@@ -15,7 +16,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use wattle_mesh_core::sites::AwaitsSite;
-use wattle_node_api::{Diagnosis, NodesReply};
+use wattle_node_api::{Diagnosis, NodesReply, OutboxHolder};
 use wattle_node_local::timestamp;
 
 use super::NodeArgs;
@@ -66,6 +67,9 @@ impl Doctor {
                 findings.extend(
                     bundles.and_then(|it| bundles::contact(&it, &titles, timestamp::now().0)),
                 );
+                let holders: Vec<OutboxHolder> =
+                    client.get("/v1/outbox/holders").await.unwrap_or_default();
+                findings.extend(messages::gaps(&holders, &nodes));
                 let roster = fetch_roster(&client).await.ok();
                 findings.extend(roster.iter().flat_map(closings::due));
                 if let Some(roster) = &roster

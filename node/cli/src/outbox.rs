@@ -1,6 +1,9 @@
 //! `wattle message outbox`.
 
 mod holders;
+mod notes;
+mod orders;
+mod single;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,18 +14,19 @@ use serde::Serialize;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_node_api::{
-    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange, OutboxChangeRequest, OutboxGap,
-    OutboxGroup, OutboxReply, PARKED_QUESTION, ParkedChange, ParkedQuery, ParkedReply,
+    MessageChange, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange, OutboxChangeRequest,
+    OutboxGap, OutboxGroup, OutboxReply, PARKED_QUESTION, ParkedChange, ParkedQuery, ParkedReply,
 };
 
 use self::holders::{OutboxHolders, OutboxScope, UnansweredHolder};
+use self::single::{Located, OneMessage, Waiting};
 use super::NodeArgs;
-use super::output::{print, print_json, table};
+use super::output::{print, print_json, table, terminal_width};
 
 /// Time for which a node may list its messages.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Time for which a node may retry or delete messages.
+/// Time for which a node may change messages.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// List messages that wait for their subscribers, on all nodes.
@@ -42,16 +46,33 @@ pub(super) struct OutboxArgs {
 
 #[derive(Subcommand)]
 enum OutboxVerb {
+    /// List the messages that wait for a group, with their attempts.
+    Waiting(Waiting),
     /// List the parked messages of all nodes, with their handlers' errors.
     Parked(Parked),
-    /// Move a group's parked messages to the end of its queue, on all nodes.
+    /// Show one waiting or parked message, with its body.
+    Show(OneMessage),
+    /// Park one message, so that the later ones of its subject go on.
+    Skip(OneMessage),
+    /// Move a group's parked messages to the end of its queue, or retry one message now.
     ///
-    /// Exits with status 1 if a node could not be asked.
+    /// Covers all nodes, and exits with status 1 if one could not be asked.
     Retry(Change),
-    /// Delete a group's parked messages, or all of its messages.
+    /// Delete a group's parked messages, all of its messages, or one.
     ///
     /// Covers only the connected node, unless --everywhere, --cell, --site or --on is given.
     Drop(DropMessages),
+    /// Send retained messages to a group again, or to a new subscriber.
+    ///
+    /// Only a provider with `outbox` retains messages. The group gets those to which it subscribes. Exits with status 1 if
+    /// none matches, or if a node could not be asked.
+    Replay(orders::Replay),
+    /// Hand the messages that wait for one group to another.
+    ///
+    /// Exits with status 1 if none waits, if any is left behind, or if a node could not be asked.
+    Move(orders::Move),
+    /// Stop reporting the messages that a group's inbox has lost for good.
+    Dismiss(orders::Dismiss),
 }
 
 #[derive(Args)]
@@ -67,6 +88,8 @@ struct Change {
     /// The group: app/group, or just the app if the group has the same name. app/group:cell=north is one site's queue.
     #[arg(value_name = "APP/GROUP")]
     group: Group,
+    /// Only this message, as `wattle message outbox waiting` or `parked` lists it.
+    sequence: Option<u64>,
     #[command(flatten)]
     scope: OutboxScope,
     #[command(flatten)]
@@ -78,7 +101,7 @@ struct DropMessages {
     #[command(flatten)]
     change: Change,
     /// Also delete the messages that still wait for delivery.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "sequence")]
     waiting: bool,
     /// Delete them on all nodes of the mesh.
     #[arg(long, conflicts_with_all = ["here", "on", "site_cell", "site_label"])]
@@ -87,9 +110,9 @@ struct DropMessages {
 
 /// The JSON output. The top-level fields of `own` are those that earlier versions print.
 #[derive(Serialize)]
-struct MeshOutput<'a, T> {
+struct MeshOutput<'a, O, T> {
     #[serde(flatten)]
-    own: &'a T,
+    own: &'a O,
     nodes: Vec<NodeOutput<'a, T>>,
     unanswered: &'a [UnansweredHolder<'a>],
     /// Whether every node in the scope has responded.
@@ -112,17 +135,30 @@ impl OutboxArgs {
             Some(OutboxVerb::Parked(Parked { scope, node })) => {
                 parked(&scope.holders(&node, false).await?, &node).await
             }
-            Some(OutboxVerb::Retry(verb)) => verb.apply(OutboxChange::Retry, false).await,
+            Some(OutboxVerb::Waiting(verb)) => verb.run().await,
+            Some(OutboxVerb::Show(verb)) => verb.locate().await?.show().await,
+            Some(OutboxVerb::Skip(verb)) => verb.locate().await?.change(MessageChange::Skip).await,
+            Some(OutboxVerb::Retry(verb)) => match verb.sequence {
+                Some(sequence) => verb.apply_to(sequence, MessageChange::Retry, false).await,
+                None => verb.apply(OutboxChange::Retry, false).await,
+            },
             Some(OutboxVerb::Drop(verb)) => verb.run().await,
+            Some(OutboxVerb::Replay(verb)) => verb.run().await,
+            Some(OutboxVerb::Move(verb)) => verb.run().await,
+            Some(OutboxVerb::Dismiss(verb)) => verb.run().await,
         }
     }
 }
 
 impl DropMessages {
     async fn run(self) -> Result<()> {
-        let Change { group, scope, node } = &self.change;
-        let change = if self.waiting { OutboxChange::DropAll } else { OutboxChange::DropParked };
+        let Change { group, sequence, scope, node } = &self.change;
         let is_local = scope.is_whole_mesh() && !self.everywhere;
+        if let Some(sequence) = sequence {
+            return self.change.apply_to(*sequence, MessageChange::Drop, is_local).await;
+        }
+
+        let change = if self.waiting { OutboxChange::DropAll } else { OutboxChange::DropParked };
         self.change.apply(change, is_local).await?;
         if !is_local {
             return Ok(());
@@ -140,7 +176,7 @@ impl DropMessages {
         }
         let others = all.selected.values().filter(|holder| holder.node != all.me);
         let mut backlogs = others.filter_map(|holder| holder.backlog.as_ref()?.get(&group.app));
-        if backlogs.any(|backlog| backlog.parked > 0 || self.waiting) {
+        if backlogs.any(|backlog| backlog.parked > 0 || (self.waiting && backlog.has_messages())) {
             eprintln!(
                 "other nodes hold messages for this app too; to delete those, add --everywhere"
             );
@@ -151,15 +187,10 @@ impl DropMessages {
 
 impl Change {
     async fn apply(&self, change: OutboxChange, is_local: bool) -> Result<()> {
-        let Self { group, scope, node: args } = self;
+        let Self { group, scope, node: args, .. } = self;
         let holders = scope.holders(args, is_local).await?;
-        let queues = |node| match (holders.queues_at(node), &group.site) {
-            (Some(site), None) => Some(group.at(site.clone())),
-            (Some(site), Some(named)) if site != named => None,
-            _ => Some(group.clone()),
-        };
-        let mut nodes: Vec<NodeId> = holders.selected.keys().copied().collect();
-        nodes.retain(|node| queues(*node).is_some());
+        let queues = |node| holders.queues_of(node, group);
+        let mut nodes = holders.holding(group);
         // Earlier versions have these routes, but not the question.
         let own = nodes
             .extract_if(.., |node| *node == holders.me && queues(*node) == Some(group.declared()));
@@ -167,9 +198,8 @@ impl Change {
             Some(me) => Some((me, self.apply_here(&holders, change).await?)),
             None => None,
         };
-        let target = ComponentId::new(group.app.clone(), group.name.clone());
         let request = |node| queues(node).map(|group| OutboxChangeRequest { group, change });
-        let question = (&target, OUTBOX_CHANGE_QUESTION, CHANGE_TIMEOUT);
+        let question = (&target(group), OUTBOX_CHANGE_QUESTION, CHANGE_TIMEOUT);
         let (mut done, unanswered) = holders.ask(args, &nodes, question, request).await?;
         done.extend(own);
         let messages = done.values().map(|done: &ParkedChange| done.messages).sum();
@@ -180,16 +210,18 @@ impl Change {
             let what = if change == OutboxChange::Retry { "tried again" } else { "dropped" };
             print(&format!("{messages} of {group} {what}\n{}", holders.gaps(&unanswered)))?;
         }
-        // Nobody expects a command for all nodes to cross an air gap.
-        let is_missing =
-            unanswered.iter().any(|one| !one.holder.across_gap || !scope.is_whole_mesh());
-        if is_missing || holders.is_partial {
+        if !holders.is_confirmed(scope, &unanswered) {
             bail!(
                 "not all nodes have confirmed this, so messages may remain there; run it again when they respond, \
                  or narrow it with --cell, --on or --here"
             );
         }
         Ok(())
+    }
+
+    async fn apply_to(&self, sequence: u64, change: MessageChange, is_local: bool) -> Result<()> {
+        let holders = self.scope.holders(&self.node, is_local).await?;
+        Located::find(holders, &self.node, &self.group, sequence).await?.change(change).await
     }
 
     async fn apply_here(
@@ -229,10 +261,17 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
             group.waiting + group.parked + group.expired > 0
                 || (*node == holders.me && group.site.is_none())
         };
-        rows.extend(reply.groups.iter().filter(is_shown).map(|group| {
+        let queues = reply.groups.iter().filter(|group| !group.is_unclaimed());
+        rows.extend(queues.filter(is_shown).map(|group| {
             let [name, cell] = holders.place(*node);
+            // The notes below the table explain such a queue. Scripts get its name.
+            let (queue, problem) = match group.is_unsubscribed() {
+                true if terminal_width().is_some() => (group.group.clone(), Some("unsubscribed")),
+                true => (group.queue(), Some("unsubscribed")),
+                false => (group.queue(), group.problem.as_deref()),
+            };
             [
-                group.queue().to_string(),
+                queue.to_string(),
                 group.waiting.to_string(),
                 group.bytes.to_string(),
                 group.oldest_millis.map_or("-".into(), age),
@@ -249,7 +288,7 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
                     }
                     None => group.node.map_or("-".into(), |node| holders.names.short(node)),
                 },
-                group.problem.clone().unwrap_or("-".into()),
+                problem.unwrap_or("-").into(),
             ]
         }));
     }
@@ -259,7 +298,7 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     let gaps = holders.gaps(&unanswered);
     let list =
         if rows.is_empty() { nothing("no message waits", &gaps) } else { table(header, &rows) };
-    print(&(list + &gaps))
+    print(&(list + &notes::describe(holders, &all) + &gaps))
 }
 
 async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
@@ -300,6 +339,11 @@ async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     print(&(list + &gaps))
 }
 
+/// The target of a question about `group`. A node answers it for a deployer of the group's app.
+fn target(group: &Group) -> ComponentId {
+    ComponentId::new(group.app.clone(), group.name.clone())
+}
+
 fn is_selected(only: Option<&GroupSite>, site: Option<&GroupSite>) -> bool {
     only.is_none() || only == site
 }
@@ -311,7 +355,7 @@ fn nothing(claim: &str, gaps: &str) -> String {
 
 fn print_mesh<T: Serialize>(
     holders: &OutboxHolders,
-    own: &T,
+    own: &impl Serialize,
     answers: &BTreeMap<NodeId, T>,
     unanswered: &[UnansweredHolder<'_>],
 ) -> Result<()> {

@@ -1,9 +1,14 @@
 //! Operators' access to this node's outbox, through the API or a question from another node.
 
+mod orders;
+mod single;
+
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::once;
+use serde::Serialize;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{AppName, OperatorKey};
@@ -24,7 +29,7 @@ const HIDDEN: &str = "failed (this key may not see the reason)";
 /// Maximum time that a caller waits for the logs to write a change.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Lists, retries and deletes the messages that this node holds.
+/// Lists and changes the messages that this node holds.
 #[derive(Clone)]
 pub(crate) struct OutboxAdmin {
     pub(crate) state: Arc<NodeState>,
@@ -60,7 +65,7 @@ impl OutboxAdmin {
         operator: Option<OperatorKey>,
         OutboxChangeRequest { group, change }: OutboxChangeRequest,
     ) -> Result<ParkedChange, CallError> {
-        let (messenger, audit) = (self.messenger()?.clone(), Arc::clone(&self.audit));
+        let (messenger, admin) = (self.messenger()?.clone(), self.clone());
         let work = tokio::spawn(async move {
             // The logs go first, or they would fill a queue again that has just been emptied.
             let mut in_logs = Ok(0);
@@ -81,8 +86,7 @@ impl OutboxAdmin {
             let messages = results.iter().flatten().sum::<usize>() as u64;
             let failure = results.into_iter().find_map(Result::err);
             if messages > 0 || failure.is_some() {
-                let (group, change) = (group.to_string(), change.name().into());
-                audit.note(AuditEvent::OutboxChanged { operator, group, change, messages });
+                admin.note(operator, &group, change.name().into(), messages);
             }
             failure.map_or(Ok(ParkedChange { group, messages }), |error| Err(error.to_string()))
         });
@@ -106,22 +110,46 @@ impl OutboxAdmin {
 
     pub(crate) fn answer_change(&self, question: &Question) -> Result<BodyStream, CallError> {
         let request: OutboxChangeRequest = question.read()?;
-        // The operator's rights were checked for the target.
-        if request.group.app != question.target.app {
-            let message =
-                format!("`{}` is not a group of `{}`", request.group, question.target.app);
-            return Err(CallError::new(ErrorKind::NotAllowed, message));
-        }
+        check_target(question, &request.group)?;
         let (admin, operator) = (self.clone(), question.operator);
         // The response begins at once, since the disk may take longer than a question's timeout.
         Ok(BodyStream::new(once(async move { json_line(&admin.change(operator, request).await?) })))
     }
 
-    /// Whether the asker may read the errors of `app`.
+    fn note(&self, operator: Option<OperatorKey>, group: &Group, change: String, messages: u64) {
+        let group = group.to_string();
+        self.audit.note(AuditEvent::OutboxChanged { operator, group, change, messages });
+    }
+
+    /// Whether the asker has the rights of a deployer of `app`.
     fn covers(&self, question: &Question, app: &AppName) -> bool {
         let role = |key| self.state.mesh()?.rights().role(&key);
         question.operator.is_none_or(|key| role(key).is_some_and(|role| role.covers(app)))
     }
+}
+
+/// Checks that `group` belongs to the app for which the operator's rights were checked.
+fn check_target(question: &Question, group: &Group) -> Result<(), CallError> {
+    let app = &question.target.app;
+    if group.app == *app {
+        Ok(())
+    } else {
+        Err(not_allowed(format!("`{group}` is not a group of `{app}`")))
+    }
+}
+
+fn not_allowed(why: String) -> CallError {
+    CallError::new(ErrorKind::NotAllowed, why)
+}
+
+/// The response with the result of `work`, which completes even if the caller goes away. The response begins at once, since
+/// a disk may take longer than a question's timeout.
+fn answer_later<T: Serialize, E: Display>(
+    work: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> BodyStream {
+    let failed = |why: &dyn Display| CallError::new(ErrorKind::Internal, why.to_string());
+    let work = tokio::spawn(async move { json_line(&work.await.map_err(|why| failed(&why))?) });
+    BodyStream::new(once(async move { work.await.map_err(|why| failed(&why))? }))
 }
 
 fn millis(time: Duration) -> u64 {
@@ -140,6 +168,8 @@ fn outbox_group(status: GroupStatus) -> OutboxGroup {
         node: status.node,
         problem: status.problem,
         bundle: status.gap.map(|gap| OutboxGap { cell: gap.cell, arrived: gap.arrived as u64 }),
+        unclaimed: status.unclaimed as u64,
+        lost: status.lost,
     }
 }
 

@@ -18,9 +18,10 @@ use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
-    ContinueStore, ContinueWith, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION,
-    OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION,
-    PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep, SQL_QUESTION, TAKE_OVER_QUESTION,
+    ContinueStore, ContinueWith, KEY_VALUE_QUESTION, LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS,
+    MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION,
+    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep,
+    SHOW_MESSAGE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION, WAITING_QUESTION,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
@@ -119,6 +120,10 @@ impl QuestionService {
             OUTBOX_QUESTION => self.outbox.answer_groups(question),
             PARKED_QUESTION => self.outbox.answer_parked(question),
             OUTBOX_CHANGE_QUESTION => self.outbox.answer_change(question),
+            LOG_ORDER_QUESTION => self.outbox.answer_order(question),
+            WAITING_QUESTION => self.outbox.answer_waiting(question),
+            SHOW_MESSAGE_QUESTION => self.outbox.answer_show(question, &self.data),
+            MESSAGE_CHANGE_QUESTION => self.outbox.answer_change_one(question),
             SQL_QUESTION => self.data.answer_sql(question),
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
             BACKUP_STORE_QUESTION => self.data.answer_backup(question),

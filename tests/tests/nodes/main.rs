@@ -71,6 +71,7 @@ mod machine;
 mod manifests;
 mod manual;
 mod members;
+mod message_log;
 mod messages;
 mod messages_at_sites;
 mod metered;

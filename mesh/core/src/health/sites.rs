@@ -403,6 +403,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
             for sum in [&mut total, health.map_or(&mut elsewhere, |health| &mut health.backlog)] {
                 sum.waiting = sum.waiting.saturating_add(held.waiting);
                 sum.parked = sum.parked.saturating_add(held.parked);
+                sum.lost = crate::backlog::period(sum.lost.iter().chain(&held.lost));
             }
         }
         self.findings.extend(parked(elsewhere, " at other sites"));

@@ -150,11 +150,14 @@ fn rollbacks_parked_messages_and_missing_labels_need_attention() {
     assert_eq!(site(&chain, "late"), (Serving, "rolled back: no probe".into()));
     chain.add("stray", "role=till");
     for name in ["north-1", "north-2", "stray"] {
-        chain.node(name).backlog.insert(id("till").app, Backlog { waiting: 3, parked: 1 });
+        chain
+            .node(name)
+            .backlog
+            .insert(id("till").app, Backlog { waiting: 3, parked: 1, lost: None });
     }
     assert!(site(&chain, "north").1.starts_with("2 messages are parked;"));
     assess(&chain, "hq-1", |health| {
-        assert_eq!(health.backlog, Backlog { waiting: 9, parked: 3 });
+        assert_eq!(health.backlog, Backlog { waiting: 9, parked: 3, lost: None });
         assert_eq!(health.unlabelled, [node_id("stray")].into());
         let texts: Vec<&str> = health.findings.iter().map(|one| one.text.as_str()).collect();
         assert!(texts[0].starts_with("1 message is parked at other sites"), "{texts:?}");

@@ -46,7 +46,7 @@ pub use self::carried::{CarriedQuestion, is_log_holding};
 use self::catch_up::Probe;
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
-pub use self::jobs::{Order, OrderError, Replay, Ticket};
+pub use self::jobs::{Order, OrderError, Remaining, Replay, Ticket};
 use self::links::Links;
 pub use self::links::{Bodies, BodyQuery};
 pub use self::position::LostMessages;

@@ -11,6 +11,16 @@ impl Outbox {
     /// takes them.
     pub fn unpark(&mut self, time: OutboxTime, group: &Group) -> Vec<(u64, u64)> {
         let parked = self.take_parked(group);
+        self.requeue(time, group, parked)
+    }
+
+    /// Like [`Outbox::unpark`], for `parked` messages that were taken from their queues.
+    pub(super) fn requeue(
+        &mut self,
+        time: OutboxTime,
+        group: &Group,
+        parked: Vec<u64>,
+    ) -> Vec<(u64, u64)> {
         let mut moved = Vec::new();
         for old in parked {
             let queue = self.queues.get(&self.carried.key(group, old));

@@ -1,5 +1,6 @@
 //! The subscriptions of the declared apps.
 
+mod sources;
 mod versions;
 
 use std::cell::LazyCell;

@@ -350,7 +350,7 @@ impl ClosingFacts {
 
         // A bundle brings the messages that its summary counts as waiting.
         let stuck = |member: &ClosingMember| {
-            let Backlog { waiting, parked } = member.backlog;
+            let Backlog { waiting, parked, .. } = member.backlog;
             if self.is_offline { parked } else { parked.saturating_add(waiting) }
         };
         if let Some(nodes) = self.names_of(|member| stuck(member) > 0) {
@@ -393,7 +393,7 @@ mod tests {
             node: NodeId::from_bytes([number; 32]),
             name: format!("till-{number}"),
             can_drain: true,
-            backlog: Backlog { waiting, parked: 0 },
+            backlog: Backlog { waiting, parked: 0, lost: None },
         }
     }
 

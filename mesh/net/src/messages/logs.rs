@@ -1,5 +1,7 @@
 //! Drives the logs of the databases that this node serves.
 
+mod scope;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

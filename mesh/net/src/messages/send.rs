@@ -1,5 +1,7 @@
 //! The publisher's side: from the outbox to another node, or to a component of this one.
 
+mod body;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

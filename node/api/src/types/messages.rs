@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, Labels, NodeId, Subject};
 use wattle_contracts::message::{Group, GroupSite};
+use wattle_mesh_core::outbox::LostMessages;
 use wattle_mesh_core::statement::Backlog;
 
 use crate::NodeInfo;
@@ -74,6 +75,12 @@ pub struct OutboxGroup {
     /// The air gap, if they wait for a bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<OutboxGap>,
+    /// The number of messages that are kept although nobody has ever subscribed to them.
+    #[serde(default)]
+    pub unclaimed: u64,
+    /// The gaps: the messages that the group's inbox has lost for good, until an operator dismisses them.
+    #[serde(default)]
+    pub lost: Vec<LostMessages>,
 }
 
 /// The progress of messages that cross an air gap.
@@ -123,6 +130,16 @@ pub struct ParkedChange {
 }
 
 impl OutboxGroup {
+    /// Whether its messages wait for a group that no longer subscribes to them.
+    pub fn is_unsubscribed(&self) -> bool {
+        self.site == Some(GroupSite::new("subscription", "none"))
+    }
+
+    /// Whether nobody has ever subscribed to its messages. `group` is then their provider.
+    pub fn is_unclaimed(&self) -> bool {
+        self.site == Some(GroupSite::new("subscription", "never"))
+    }
+
     /// The group with its site.
     pub fn queue(&self) -> Group {
         Group { site: self.site.clone(), ..self.group.clone() }

@@ -217,7 +217,19 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("message outbox", &["wattle message outbox", "wattle message outbox --cell north"]),
     ("message outbox parked", &["wattle message outbox parked"]),
-    ("message outbox retry", &["wattle message outbox retry shop/mailer"]),
+    ("message outbox waiting", &["wattle message outbox waiting shop/mailer"]),
+    ("message outbox show", &["wattle message outbox show shop/mailer 1769860800000017"]),
+    ("message outbox skip", &["wattle message outbox skip shop/mailer 1769860800000017"]),
+    (
+        "message outbox retry",
+        &[
+            "wattle message outbox retry shop/mailer",
+            "wattle message outbox retry shop/mailer 1769860800000017",
+        ],
+    ),
+    ("message outbox replay", &["wattle message outbox replay chain/reports --since 2d"]),
+    ("message outbox move", &["wattle message outbox move chain/books chain/ledger"]),
+    ("message outbox dismiss", &["wattle message outbox dismiss chain/books"]),
     (
         "message outbox drop",
         &[

@@ -8,8 +8,10 @@ use clap::Args;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::id::{CellName, ComponentId, NodeId, OperatorKey};
-use wattle_contracts::message::GroupSite;
-use wattle_node_api::{Client, ClientError, Names, NodesReply, OperatorsReply, OutboxHolder};
+use wattle_contracts::message::{Group, GroupSite};
+use wattle_node_api::{
+    Client, ClientError, Names, NodesReply, OperatorsReply, OutboxHolder, published_text,
+};
 use wattle_node_local::data_dir;
 use wattle_node_local::timestamp::rfc3339;
 
@@ -54,7 +56,7 @@ pub(super) struct OutboxHolders {
 pub(super) struct UnansweredHolder<'a> {
     #[serde(flatten)]
     pub(super) holder: &'a OutboxHolder,
-    why: String,
+    pub(super) why: String,
 }
 
 impl OutboxScope {
@@ -126,6 +128,32 @@ impl OutboxHolders {
     pub(super) fn queues_at(&self, node: NodeId) -> Option<&GroupSite> {
         let holder = self.selected.get(&node)?;
         self.site.as_ref().filter(|site| !is_at(holder, site))
+    }
+
+    /// The queues of `group` that count on `node`, if any do.
+    pub(super) fn queues_of(&self, node: NodeId, group: &Group) -> Option<Group> {
+        match (self.queues_at(node), &group.site) {
+            (Some(site), None) => Some(group.at(site.clone())),
+            (Some(site), Some(named)) if site != named => None,
+            _ => Some(group.clone()),
+        }
+    }
+
+    /// The selected nodes on which some queues of `group` count.
+    pub(super) fn holding(&self, group: &Group) -> Vec<NodeId> {
+        let all = self.selected.keys().copied();
+        all.filter(|node| self.queues_of(*node, group).is_some()).collect()
+    }
+
+    /// Whether a change has reached all nodes of `scope`. Nobody expects one for all nodes to cross an air gap.
+    pub(super) fn is_confirmed(
+        &self,
+        scope: &OutboxScope,
+        unanswered: &[UnansweredHolder<'_>],
+    ) -> bool {
+        let is_excused =
+            |one: &UnansweredHolder<'_>| one.holder.across_gap && scope.is_whole_mesh();
+        unanswered.iter().all(is_excused) && !self.is_partial
     }
 
     /// The selected nodes other than the connected one.
@@ -202,7 +230,9 @@ fn last_known(holder: &OutboxHolder) -> String {
     let Some(backlog) = &holder.backlog else { return "its outbox is unknown".into() };
     let when = holder.last_contact_millis.map(|at| format!(" at {}", rfc3339(at)));
     let counts = backlog.iter().map(|(app, backlog)| {
-        format!("{} waiting and {} parked for {app}", backlog.waiting, backlog.parked)
+        let gap = backlog.lost.map(|lost| format!(" with a gap ({})", published_text(lost)));
+        let (waiting, parked) = (backlog.waiting, backlog.parked);
+        format!("{waiting} waiting and {parked} parked for {app}{}", gap.unwrap_or_default())
     });
     let counts = Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty());
     let counts = counts.unwrap_or_else(|| "no backlog".into());

@@ -108,7 +108,8 @@ impl Cargo for MessageCargo {
                 let is_connected = !route.is_at_site
                     && node.cell != route.site
                     && !subscriptions.offline_sites().contains_key(&node.cell);
-                let may_have_any = node.is_reachable() || !node.backlog.is_empty();
+                let may_have_any =
+                    node.is_reachable() || node.backlog.values().any(|held| held.has_messages());
                 node.status != NodeStatus::Left
                     && (node.cell == *route.near() || (is_connected && may_have_any))
             });

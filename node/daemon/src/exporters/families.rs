@@ -230,9 +230,9 @@ fn broker_drops(counts: &[(ComponentId, &'static str, u64)]) -> Family {
 }
 
 /// The outbox backlog, by group.
-fn waiting(groups: &[GroupStatus]) -> [Family; 4] {
+fn waiting(groups: &[GroupStatus]) -> [Family; 6] {
     type Read = fn(&GroupStatus) -> Value;
-    let all: [(_, _, Read); 4] = [
+    let all: [(_, _, Read); 6] = [
         ("outbox_messages", "Durable messages of this node that wait for a group", |group| {
             Value::Whole(group.waiting as u64)
         }),
@@ -246,6 +246,12 @@ fn waiting(groups: &[GroupStatus]) -> [Family; 4] {
         ),
         ("outbox_parked", "Messages of this node that are parked for a group", |group| {
             Value::Whole(group.parked as u64)
+        }),
+        ("outbox_unclaimed", "Messages of this node to which nobody has subscribed", |group| {
+            Value::Whole(group.unclaimed as u64)
+        }),
+        ("outbox_gaps", "Periods of messages that a group's inbox has lost for good", |group| {
+            Value::Whole(group.lost.len() as u64)
         }),
     ];
     all.map(|(name, help, read)| {

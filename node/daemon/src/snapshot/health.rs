@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::CellName;
-use wattle_contracts::record::App;
+use wattle_contracts::record::{App, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::deployment::Deployment;
@@ -13,7 +13,7 @@ use wattle_mesh_core::health::{
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::{
-    AppHealthInfo, HealthNote, OfflineSiteInfo, SiteHealthInfo, last_write_text,
+    AppHealthInfo, HealthNote, OfflineSiteInfo, SiteHealthInfo, last_write_text, published_text,
 };
 
 use super::MeshSnapshot;
@@ -32,6 +32,7 @@ impl MeshSnapshot<'_> {
             self.add_last_word(site, node.map(|node| node.cell));
         }
         self.add_forks(&mut health, app);
+        self.add_gaps(&mut health, deployment, app);
         if self.desired.is_in_closed_site() {
             let text = "this machine's site is closed, and takes no new work";
             health.add(None, HealthFinding::new(FindingLevel::Info, text));
@@ -55,6 +56,24 @@ impl MeshSnapshot<'_> {
                 instance.site_flag()
             );
             health.add(instance.site.as_ref(), HealthFinding::new(FindingLevel::Warning, text));
+        }
+    }
+
+    /// Warns of the messages that an inbox of `app` has lost, at each site whose log has found that.
+    fn add_gaps(&self, health: &mut AppHealth<'_>, deployment: &Deployment<'_>, app: &App) {
+        let titles = self.desired.site_titles();
+        for node in deployment.nodes() {
+            let Some(lost) = node.backlog.get(&app.name).and_then(|held| held.lost) else {
+                continue;
+            };
+            let site = StoreSite { label: CellName::LABEL.into(), value: node.cell.to_string() };
+            let title = titles.name(&site.label, &site.value).map(ToString::to_string);
+            let text = format!(
+                "an inbox has lost messages of site {} for good, {}; see: wattle message outbox",
+                title.as_ref().unwrap_or(&site.value),
+                published_text(lost)
+            );
+            health.add(Some(&site), HealthFinding::new(FindingLevel::Warning, text));
         }
     }
 

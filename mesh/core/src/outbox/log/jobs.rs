@@ -3,12 +3,15 @@
 //! One job runs at a time, so none deletes a message that another has decided to send again. A job writes the pending changes,
 //! visits the rows a page at a time, and ends once its own changes are written.
 
+mod scope;
+
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::SubjectPattern;
 use wattle_contracts::message::Group;
 use wattle_contracts::trust::UnixMillis;
 
+pub use self::scope::Remaining;
 use super::catch_up::CatchUp;
 use super::retention::Pruning;
 use super::store::{Part, Progress, Request, Row, Scan, State};

@@ -1,5 +1,7 @@
 //! The messages that a queue holds space for: their expiry, and those that are parked.
 
+mod single;
+
 use wattle_contracts::id::Subject;
 use wattle_contracts::message::Group;
 
