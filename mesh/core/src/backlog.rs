@@ -172,7 +172,8 @@ mod tests {
     fn a_gap_is_announced_in_a_label_of_its_own() {
         for (waiting, after) in [(0, None), (3, Some(UnixMillis(5)))] {
             let lost = Some(LostMessages { after, until: UnixMillis(9) });
-            let said = [("chain".parse().unwrap(), Backlog { waiting, parked: 0, lost })].into();
+            let said: Backlogs =
+                [("chain".parse().unwrap(), Backlog { waiting, parked: 0, lost })].into();
             let mut labels = Labels::new();
             announce(&mut labels, &said);
 

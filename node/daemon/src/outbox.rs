@@ -144,7 +144,7 @@ fn not_allowed(why: String) -> CallError {
 
 /// The response with the result of `work`, which completes even if the caller goes away. The response begins at once, since
 /// a disk may take longer than a question's timeout.
-fn answer_later<T: Serialize, E: Display>(
+fn answer_later<T: Serialize + 'static, E: Display + 'static>(
     work: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> BodyStream {
     let failed = |why: &dyn Display| CallError::new(ErrorKind::Internal, why.to_string());

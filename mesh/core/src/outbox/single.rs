@@ -170,3 +170,99 @@ impl Outbox {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng as _;
+    use rand::rngs::SmallRng;
+    use wattle_contracts::id::NodeId;
+    use wattle_contracts::message::{DeliveryReply, DeliveryStop, GroupSite};
+
+    use super::*;
+    use crate::outbox::{Action, Config, Reach, SendOutcome, Sending};
+
+    const TIME: OutboxTime = OutboxTime(0);
+
+    struct OneNode;
+
+    impl Reach for OneNode {
+        fn connected(&self, _: NodeId) -> bool {
+            true
+        }
+
+        fn serving(&self, _: &Group) -> Vec<NodeId> {
+            vec![NodeId::from_bytes([1; 32])]
+        }
+
+        fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
+            None
+        }
+    }
+
+    /// An outbox with the messages 1 and 2 of one subject for `groups`.
+    fn outbox(groups: &[Group]) -> Outbox {
+        let mut outbox = Outbox::new(Config::default(), 1, [], []);
+        let groups = groups.iter().cloned().collect();
+        for _ in 0..2 {
+            let sequence = outbox.publish(TIME, &"a".parse().unwrap(), 1, &groups, None).unwrap();
+            outbox.written(sequence, true);
+        }
+        outbox
+    }
+
+    /// The deliveries that begin while the clock stands still.
+    fn sent(outbox: &mut Outbox) -> Vec<Sending> {
+        let mut actions = Vec::new();
+        outbox.step_changed(Time::ZERO, TIME, &OneNode, &mut actions);
+        let delivery = |action| match action {
+            Action::Deliver(sending) => Some(sending),
+            _ => None,
+        };
+        actions.into_iter().filter_map(delivery).collect()
+    }
+
+    fn fail(outbox: &mut Outbox, sending: &Sending) {
+        let reply = DeliveryReply { handled: 0, stopped: Some(DeliveryStop::Failed("no".into())) };
+        let mut random = SmallRng::seed_from_u64(1);
+        let outcome = SendOutcome::Answered(reply);
+        outbox.outcome(Time::ZERO, sending, outcome, &mut random, &mut Vec::new());
+    }
+
+    #[test]
+    fn a_message_changes_only_between_its_attempts_and_takes_its_backoff_along() {
+        let groups = ["shop".parse::<Group>().unwrap()];
+        let mut outbox = outbox(&groups);
+        let [group] = &groups;
+        let first = sent(&mut outbox).remove(0);
+        assert_eq!(outbox.skip(group, 1), Err(MessageError::InFlight));
+        assert_eq!(outbox.drop_one(group, 2), Err(MessageError::InFlight));
+        assert_eq!(outbox.retry_one(TIME, group, 1), Err(MessageError::InFlight));
+
+        fail(&mut outbox, &first);
+        assert_eq!(outbox.retry_one(TIME, group, 2), Err(MessageError::Behind(1)));
+        assert!(sent(&mut outbox).is_empty());
+        assert_eq!(outbox.retry_one(TIME, group, 1), Ok(Vec::new()));
+        assert_eq!(outbox.retry_one(TIME, group, 1), Err(MessageError::NotDelayed));
+        let second = sent(&mut outbox).remove(0);
+        fail(&mut outbox, &second);
+
+        let how = outbox.skip(group, 1).unwrap();
+        assert_eq!(outbox.drop_one(group, 1), Err(MessageError::Gone));
+        outbox.settled(group, 1, how);
+        assert_eq!(sent(&mut outbox)[0].sequences, [2]);
+        assert_eq!(outbox.retry_one(TIME, group, 1), Ok(vec![(1, 3)]));
+    }
+
+    #[test]
+    fn a_change_leaves_the_message_in_the_queues_of_other_sites() {
+        let groups = ["shop:cell=north", "shop:cell=south"].map(|it| it.parse::<Group>().unwrap());
+        let mut outbox = outbox(&groups);
+        let [north, south] = &groups;
+        let how = outbox.drop_one(north, 1).unwrap();
+        outbox.settled(north, 1, how);
+
+        let found = outbox.find(Time::ZERO, TIME, &north.declared(), 1);
+        assert_eq!(Vec::from_iter(found.iter().map(|message| &message.group)), [south]);
+        assert_eq!(outbox.waiting(Time::ZERO, TIME, &north.declared()).count(), 3);
+    }
+}
