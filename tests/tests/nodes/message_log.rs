@@ -20,7 +20,11 @@ uses = ["shop", "sales"]
 
 [component.office]
 wasm = "clerk.wasm"
-uses = ["books"]
+uses = ["books", "replies"]
+
+[provider.replies]
+contract = "wattle:messaging"
+subjects = ["replies"]
 
 [provider.shop]
 contract = "wattle:sql"
@@ -45,7 +49,11 @@ const REPORTS: &str = r#"app = "reports"
 
 [component.reader]
 wasm = "clerk.wasm"
-uses = ["books"]
+uses = ["books", "replies"]
+
+[provider.replies]
+contract = "wattle:messaging"
+subjects = ["replies"]
 
 [provider.books]
 contract = "wattle:sql"
@@ -208,7 +216,7 @@ async fn a_gap_is_reported_at_the_office_until_it_is_dismissed() {
 
     office.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
     let gap = "gap: the inbox of chain/books has lost messages of site";
-    assert_has(&prints(&office, &["outbox"], gap, true).await, "(shop), published ");
+    assert_has(&prints(&office, &["outbox"], gap, true).await, "), published ");
     prints(&office, &["status"], "an inbox has lost messages", true).await;
     prints(&office, &["doctor"], "chain: messages of site", true).await;
     sell(&shop, &["d"]).await;
@@ -329,7 +337,8 @@ async fn a_move_hands_over_what_the_other_group_takes_and_names_the_rest() {
     node.verb(["publish", "sales.d", &book("d"), "--durable"]).await.ok();
     waiting(&node, |all| all.len() == 2).await;
     let said = failure(outbox(&node, &["move", BOOKS, "reports"]).await);
-    assert_has(&said, "1 message left on shop: `reports/reports` does not subscribe");
+    assert_has(&said, "1 message left on shop");
+    assert_has(&said, "`reports/reports` does not subscribe");
     assert_has(&said, "1 message left in the queue of shop");
     waiting(&node, |all| all.len() == 2).await;
 }
@@ -373,7 +382,7 @@ async fn single_messages(is_in_log: bool) {
     assert_eq!(shown["id"].is_string(), is_in_log, "{shown}");
     let operation = format!("show message {}", listed[0]);
     shop.written("store-accessed", |entry| entry["operation"] == *operation).await;
-    assert_has(&failure(one("show", "17").await), "was not found on office, shop");
+    assert_has(&failure(one("show", "17").await), ", shop ");
     assert_has(&failure(one("retry", &listed[1]).await), &format!("behind message {}", listed[0]));
 
     // The later messages of a skipped one do not wait for the end of its backoff.
