@@ -12,14 +12,18 @@ use wattle_contracts::call::CallHeader;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Receipt};
 use wattle_contracts::wire;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
     Action, Bodies, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
-    Pass, QUESTION_TIMEOUT, SendOutcome, Sending, Settled, WRAPPED_DELIVERY_FUNCTION,
-    check_delivery,
+    MAX_DELIVERED_BODY, Pass, QUESTION_TIMEOUT, SendOutcome, Sending, Settled, Unfit,
+    WRAPPED_DELIVERY_FUNCTION, check_delivery,
 };
 
 use super::Messenger;
 use super::counts::one_more;
+
+/// Room for the escape and the envelope of a broker's message, in bytes.
+const MAX_WRAPPING: usize = 1024;
 
 impl Messenger {
     /// Performs the actions that are due, and returns the time until the next one. Unless the
@@ -159,6 +163,12 @@ impl Messenger {
                 return refused.into();
             }
             return SendOutcome::Answered(self.receive(component, delivery, trace).await);
+        }
+        // An operator may have retried a broker's message that was parked for its size.
+        let size = delivery.messages.first().map_or(0, |(_, body)| body.len());
+        if let Some(why) = Unfit::too_large(size, MAX_DELIVERED_BODY + MAX_WRAPPING) {
+            let stopped = Some(DeliveryStop::Failed(Reason::Rejected.with(why)));
+            return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
         }
         let pass = sending.on_behalf.as_ref().and_then(|origin| origin.pass.as_deref());
         let is_wrapped = !sending.envelopes.is_empty();

@@ -13,7 +13,7 @@ use crate::outbox::PublishedThrough;
 use crate::rights::Rights;
 
 /// Room for the stamp in front of a body, in bytes.
-const MAX_STAMP: usize = 128;
+pub(super) const MAX_STAMP: usize = 128;
 
 /// Consecutive messages of one stream: one frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,10 +7,12 @@ use bytes::Bytes;
 use wattle_contracts::bundle::Holding;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
+use wattle_contracts::message::MAX_BODY;
 
+use super::batch::MAX_STAMP;
 use super::position::Position;
 use super::{Batch, CarriedMessage, Pass, QueueKey};
-use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, cost};
+use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, Unfit, cost};
 
 /// Size in bytes, with the overhead of its messages, at which a frame ends. A size limit cuts between frames.
 const FRAME_BYTES: u64 = 256 << 10;
@@ -203,7 +205,7 @@ impl Outbox {
         }
     }
 
-    /// Adds the bodies to a frame. A message whose body is lost is parked, which must be on disk before the frame leaves.
+    /// Adds the bodies to a frame. A message whose body is lost or too large is parked, which must be on disk before the frame leaves.
     pub fn finish_frame(
         &mut self,
         packing: &mut Packing,
@@ -214,13 +216,15 @@ impl Outbox {
         let has_any = !sequences.is_empty();
         let mut bodies = sequences.into_iter().zip(bodies);
         batch.messages.retain_mut(|message| match bodies.next() {
-            Some((_, Some(body))) => {
+            Some((_, Some(body))) if body.len() <= MAX_BODY + MAX_STAMP => {
                 message.body = body.into();
                 true
             }
             lost => {
-                if let Some(((own, _), queue)) = lost.zip(self.queues.get_mut(&key)) {
-                    let why = "its body is no longer on this node's disk".into();
+                if let Some(((own, body), queue)) = lost.zip(self.queues.get_mut(&key)) {
+                    let unfit = body.and_then(|body| Unfit::too_large(body.len(), MAX_BODY));
+                    let gone = || "its body is no longer on this node's disk".into();
+                    let why = unfit.map_or_else(gone, |unfit| unfit.to_string());
                     queue.settle(&key.group, own, Settled::Parked(why), actions);
                 }
                 false
