@@ -76,6 +76,15 @@ move_leader() {
     wattle store mv chain/shop --to "$follower" && echo "$follower"
 }
 
+# site_says_left NODE: waits until its site's summary has the news. Between the goodbye and that, the older summary counts.
+site_says_left() {
+    state() {
+        wattle node ls --json | python3 -c 'import json, sys
+print([(node["standing"], node["connected"]) for node in json.load(sys.stdin)["nodes"] if node["name"] == sys.argv[1]])' "$1"
+    }
+    await "'left', False" state "$1"
+}
+
 # has_key SITE LENGTH: waits until the site's secret is the one with that length.
 has_key() { await "some\(\"$2 " wattle app call chain/payments fingerprint '"card-key"' --site "$1"; }
 
