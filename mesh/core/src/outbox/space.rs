@@ -284,21 +284,21 @@ impl Outbox {
     }
 
     /// Finds room for a message of `size` bytes: in its provider's own space, or else in the outbox
-    /// and in the share of each app among `groups`. Full sites give way to it, unless it `is_relayed`:
-    /// its row can wait in the database instead, which loses nothing.
+    /// and in the share of each app among `groups`. Full sites give way to it, unless it `can_wait`
+    /// in its database or at its broker instead, which loses nothing.
     pub(super) fn make_room(
         &mut self,
         account: u32,
         size: u64,
         groups: &BTreeSet<Group>,
-        is_relayed: bool,
+        can_wait: bool,
     ) -> Result<(), Full> {
         let limit = self.limit(account);
         let wanted = Usage { messages: 1, bytes: size.saturating_add(overhead(groups)) };
         let shortages = self.shortages(account, limit, wanted, groups);
         let Some(first) = shortages.first() else { return Ok(()) };
 
-        let remaining = if is_relayed || wanted.bytes > limit.bytes {
+        let remaining = if can_wait || wanted.bytes > limit.bytes {
             Err(first)
         } else {
             self.push_out(account, groups, &shortages)

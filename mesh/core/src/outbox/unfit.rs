@@ -110,8 +110,9 @@ impl Outbox {
         space: Option<&PublishedThrough>,
     ) -> Result<u64, Full> {
         let account = self.space.account(space);
-        // The body does not count here, so that even one larger than the whole space finds room.
-        self.check_room(account, cost(subject, 0), groups)?;
+        // The body does not count here, so that even one larger than the whole space finds room. No site gives way
+        // to it, since the broker can keep it.
+        self.make_room(account, cost(subject, 0), groups, true)?;
         Ok(self.accept(time, account, subject, size, groups.clone()))
     }
 
