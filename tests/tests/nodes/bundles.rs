@@ -6,6 +6,7 @@ mod journal;
 mod messages;
 mod new_site;
 mod offline;
+mod one_site;
 mod port_calls;
 mod retail;
 mod secrets;

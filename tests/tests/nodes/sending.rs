@@ -1,7 +1,7 @@
 //! `wattle:messaging@0.2.0`: messages to one site, scheduled messages, and rejections.
 
 mod later;
-mod one_site;
+pub(crate) mod one_site;
 
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
@@ -28,8 +28,8 @@ subjects = ["alarms.>"]
 inbox = "data"
 "#;
 
-const CREATE_SEEN: &str = "CREATE TABLE IF NOT EXISTS seen (what text)";
-const SEEN: &str = "SELECT group_concat(what, ' ') FROM seen";
+pub(crate) const CREATE_SEEN: &str = "CREATE TABLE IF NOT EXISTS seen (what text)";
+pub(crate) const SEEN: &str = "SELECT group_concat(what, ' ') FROM seen";
 
 /// The subject and the body of a message whose handler notes `what`.
 fn note(what: &str) -> String {
@@ -37,7 +37,11 @@ fn note(what: &str) -> String {
 }
 
 /// Runs a script in `component`, and returns its result or its error.
-async fn try_in(node: &TestNode, component: &str, script: &str) -> Result<String, String> {
+pub(crate) async fn try_in(
+    node: &TestNode,
+    component: &str,
+    script: &str,
+) -> Result<String, String> {
     let result = node.call(component, "run", &format!("\"{script}\"")).await;
     let result = result.map_err(|failure| failure.error)?;
     let value = result.strip_prefix("ok(\"").and_then(|rest| rest.strip_suffix("\")"));
@@ -49,7 +53,7 @@ async fn run(node: &TestNode, script: &str) -> String {
 }
 
 /// Waits until the first value of a query on `store` is `expected`.
-async fn becomes(node: &TestNode, store: &str, query: &str, expected: &str) {
+pub(crate) async fn becomes(node: &TestNode, store: &str, query: &str, expected: &str) {
     eventually(&format!("`{query}` gives `{expected}`"), PATIENCE, async || {
         let answer = node.verb(["sql", store, "--csv", query]).await;
         holds(answer.stdout.lines().nth(1) == Some(expected), answer)
@@ -98,7 +102,7 @@ async fn a_rejected_message_is_parked_at_once_and_changes_nothing() {
 #[tokio::test]
 async fn the_outbox_needs_a_database_a_link_to_it_and_its_functions() {
     let mesh = TestMesh::new().await;
-    let node = mesh.node("a").start().await;
+    let node = mesh.node("a").label("cell", "default").start().await;
     let component = |name: &str, uses: &str| {
         format!("[component.{name}]\nwasm = \"dispatcher.wasm\"\nuses = {uses}\n")
     };

@@ -8,7 +8,7 @@ use wattle_tests::{TestMesh, TestNode, Up};
 use super::{CREATE_SEEN, SEEN, becomes, try_in};
 
 /// An office that sends commands to the tills of its shops, which reply.
-const CHAIN: &str = r#"app = "chain"
+pub(crate) const CHAIN: &str = r#"app = "chain"
 
 [component.office]
 wasm = "dispatcher.wasm"
@@ -54,11 +54,11 @@ inbox = "books"
 "#;
 
 /// The subject and the body of a command whose handler notes `what`.
-fn command(what: &str) -> String {
+pub(crate) fn command(what: &str) -> String {
     format!("commands.a INSERT INTO seen VALUES ('{what}')")
 }
 
-async fn in_office(office: &TestNode, script: &str) -> String {
+pub(crate) async fn in_office(office: &TestNode, script: &str) -> String {
     try_in(office, "chain/office", script).await.unwrap()
 }
 
