@@ -72,6 +72,8 @@ enum Task {
     Bundles(simulations::Options),
     /// Simulate 2,000 seeded years of a chain, with its steps in random order and faults
     Chain(simulations::Options),
+    /// Simulate 5,000 seeded schedules of faults, restores and changed subscriptions for durable messages
+    Messages(simulations::Options),
     /// Run the benchmarks
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
@@ -109,6 +111,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Stores(options) => simulations::run("stores::", "1-10000", options),
         Task::Bundles(options) => simulations::run("bundles::", "1-10000", options),
         Task::Chain(options) => simulations::run("chain::", "1-2000", options),
+        Task::Messages(options) => simulations::run_messages(options),
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Manual => manual::run(),

@@ -1,10 +1,10 @@
-//! Long runs of the seeded simulations of replicated stores, of bundles and of a chain.
+//! Long runs of the seeded simulations of replicated stores, of bundles, of a chain and of messages.
 
 use anyhow::{Result, ensure};
 
 use crate::command;
 
-/// Options of `cargo xtask stores`, `bundles` and `chain`.
+/// Options of `cargo xtask stores`, `bundles`, `chain` and `messages`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// One seed, or a range of them
@@ -14,6 +14,15 @@ pub(crate) struct Options {
 
 /// Runs the chosen seeds, or else `all`, in the simulator's tests whose names contain `filter`.
 pub(crate) fn run(filter: &str, all: &str, options: &Options) -> Result<()> {
+    run_tests(&["--lib", "--test", "simulation", filter], all, options)
+}
+
+/// Runs the chosen seeds, or else 5,000, in the model of messages.
+pub(crate) fn run_messages(options: &Options) -> Result<()> {
+    run_tests(&["--test", "messages"], "1-5000", options)
+}
+
+fn run_tests(tests: &[&str], all: &str, options: &Options) -> Result<()> {
     let seeds = options.seeds.as_deref().unwrap_or(all);
     let (first, last) = seeds.split_once('-').unwrap_or((seeds, seeds));
     let range = first.parse::<u64>().ok().zip(last.parse::<u64>().ok());
@@ -22,6 +31,6 @@ pub(crate) fn run(filter: &str, all: &str, options: &Options) -> Result<()> {
         "`{seeds}` is not a seed or a range of seeds; write 17 or 1-10000"
     );
     let mut cargo = command::cargo_for_tests();
-    cargo.args(["test", "-p", "wattle-sim", "--lib", "--test", "simulation", filter]);
+    cargo.args(["test", "-p", "wattle-sim"]).args(tests);
     command::run(cargo.args(["--", "--nocapture"]).env("WATTLE_MODEL_SEEDS", seeds))
 }

@@ -160,7 +160,8 @@ pub enum LogTask {
 pub struct LogOutput {
     /// Actions of the outbox.
     pub actions: Vec<Action>,
-    /// Messages to store on the node's disk before the next task, each followed by [`Outbox::written`].
+    /// Messages to store on the node's disk before the next task, each followed by [`Outbox::written`]. If one fails, none
+    /// of the later ones may be stored: they would overtake it.
     pub copies: Vec<CopiedMessage>,
     /// Number of new messages without a copy.
     pub published: u64,

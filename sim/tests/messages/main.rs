@@ -1,0 +1,185 @@
+//! A seeded model of the log of messages: the real outbox, log and inbox on real SQLite, under faults.
+//!
+//! Two nodes take turns serving a shop's database, and a third runs its subscribers. A seed chooses the limits, and a schedule
+//! of sales, faults, restores and operator's commands ([`steps`]). Statements, deliveries, replies and disk writes each take
+//! their own time, so any step can fall between them. Then the faults end, and the [`oracles`] look for each message.
+//!
+//! It is a program of its own, so that it can be changed without compiling the simulator.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
+
+mod app;
+mod database;
+mod messages;
+mod network;
+mod oracles;
+mod receiver;
+mod sender;
+mod steps;
+
+use std::time::Duration;
+
+use rand::Rng as _;
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::stores::EpochDirectory;
+use wattle_mesh_core::time::Time;
+use wattle_sim::rng::Seeded;
+use wattle_sim::stores::seeds;
+
+use self::app::{Declared, Plan};
+use self::messages::Message;
+use self::network::{Flight, OlderNode};
+use self::oracles::{Gap, Oracle, Violation};
+use self::receiver::Receiver;
+use self::sender::{Sender, Shop};
+
+/// The wall clock at the start of a run.
+const START: UnixMillis = UnixMillis(1_800_000_000_000);
+
+/// Seeds that have found a fault.
+const REGRESSIONS: [u64; 8] = [175, 286, 338, 404, 482, 716, 881, 892];
+
+/// A fault in the driver, which an oracle must catch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mutant {
+    RecordsNothing,
+    AcknowledgesLostDelivery,
+    IgnoresHeads,
+    MissesWakeUps,
+    ReversesDelivery,
+    DeniesEverything,
+    ClockRaces,
+    Polls,
+    NeverPrunes,
+}
+
+/// The run of one seed.
+struct Run {
+    rng: Seeded,
+    mutant: Option<Mutant>,
+    elapsed: Duration,
+    /// The probability that an operation fails.
+    fault_rate: f64,
+    /// The probability that an operation advances in one turn.
+    pace: f64,
+    plan: Plan,
+    declared: Declared,
+    epochs: EpochDirectory,
+    older: Option<OlderNode>,
+    shop: Shop,
+    senders: [Sender; 2],
+    leader: usize,
+    receiver: Receiver,
+    flights: Vec<Flight>,
+    /// The committed messages. The body of each is its index.
+    messages: Vec<Message>,
+    gaps: Vec<Gap>,
+    story: Vec<String>,
+    violation: Option<Violation>,
+}
+
+impl Run {
+    fn new(seed: u64, mutant: Option<Mutant>) -> Self {
+        let mut rng = Seeded::new(seed);
+        let plan = Plan::draw(&mut rng);
+        Self {
+            mutant,
+            elapsed: Duration::ZERO,
+            fault_rate: [0.0, 0.03, 0.15][rng.random_range(0..3)],
+            pace: [0.3, 0.6, 0.9][rng.random_range(0..3)],
+            declared: plan.declare(),
+            epochs: EpochDirectory::default(),
+            older: OlderNode::draw(&mut rng),
+            shop: Shop::new(),
+            senders: [0, 1].map(|index| Sender::new(index, &plan.config)),
+            leader: 0,
+            receiver: Receiver::new(),
+            flights: Vec::new(),
+            messages: Vec::new(),
+            gaps: Vec::new(),
+            story: Vec::new(),
+            violation: None,
+            plan,
+            rng,
+        }
+    }
+
+    fn run(mut self) -> Self {
+        self.note(format!("{:?}, older node: {:?}", self.plan, self.older));
+        self.open_log();
+        self.take_steps();
+        self.check_end();
+        self
+    }
+
+    /// Lets each node and each delivery advance. Returns whether anything is still under way.
+    fn turn(&mut self) -> bool {
+        let senders = [0, 1].map(|index| self.turn_sender(index));
+        self.turn_flights();
+        senders.contains(&true) || !self.flights.is_empty()
+    }
+
+    fn now(&self) -> Time {
+        Time::since_start(self.elapsed)
+    }
+
+    fn wall(&self) -> UnixMillis {
+        UnixMillis(START.0 + self.elapsed.as_millis() as u64)
+    }
+
+    fn fails(&mut self) -> bool {
+        self.rng.random_bool(self.fault_rate)
+    }
+
+    fn advances(&mut self) -> bool {
+        self.rng.random_bool(self.pace)
+    }
+
+    fn is(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+
+    fn note(&mut self, what: String) {
+        if self.violation.is_none() {
+            self.story.push(format!("{:>9} {what}", self.elapsed.as_millis()));
+        }
+    }
+}
+
+#[test]
+fn each_committed_message_is_handled_once_or_listed() {
+    let failed = |seed| Some((seed, Run::new(seed, None).run().violation?));
+    let is_sample = std::env::var_os("WATTLE_MODEL_SEEDS").is_none();
+    let all = seeds(20).chain(REGRESSIONS.into_iter().filter(|_| is_sample));
+    let found: Vec<_> = all.filter_map(failed).collect();
+    let Some((seed, _)) = found.first() else { return };
+
+    let story = Run::new(*seed, None).run().story.join("\n");
+    let all: String = found.iter().map(|(seed, why)| format!("seed {seed}: {why:?}\n")).collect();
+    panic!("{story}\n{all}repeat the first with: cargo xtask messages --seeds {seed}");
+}
+
+/// The search for each begins at a seed that is known to catch it.
+#[test]
+fn each_oracle_catches_its_mutant() {
+    let known = [
+        (Mutant::RecordsNothing, Oracle::Once, 1),
+        (Mutant::AcknowledgesLostDelivery, Oracle::Accounted, 9),
+        (Mutant::IgnoresHeads, Oracle::Accounted, 1),
+        (Mutant::MissesWakeUps, Oracle::Drained, 2),
+        (Mutant::ReversesDelivery, Oracle::Order, 18),
+        (Mutant::DeniesEverything, Oracle::TrueGap, 2),
+        (Mutant::ClockRaces, Oracle::Kept, 1),
+        (Mutant::Polls, Oracle::Quiet, 1),
+        (Mutant::NeverPrunes, Oracle::Bounded, 1),
+    ];
+    for (mutant, oracle, first) in known {
+        let is_caught = |seed: &u64| {
+            let violation = Run::new(*seed, Some(mutant)).run().violation;
+            violation.is_some_and(|found| found.oracle == oracle)
+                && Run::new(*seed, None).run().violation.is_none()
+        };
+        let seed = (first..first + 100).find(is_caught);
+        println!("{mutant:?}: seed {}", seed.unwrap_or_else(|| panic!("{mutant:?} survives")));
+    }
+}

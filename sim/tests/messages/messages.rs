@@ -1,0 +1,171 @@
+//! What the model knows of each committed message, and what it reads in the log's tables.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use wattle_contracts::id::SubjectPattern;
+use wattle_contracts::message::Group;
+use wattle_contracts::trust::UnixMillis;
+
+use crate::Run;
+use crate::app::{Reader, SUBJECTS, Takes};
+use crate::oracles::Oracle;
+
+/// A committed message.
+#[derive(Debug, Default)]
+pub(crate) struct Message {
+    pub(crate) subject: usize,
+    pub(crate) committed: Duration,
+    /// The times at which a log has first seen it. A restore of the shop can add one.
+    pub(crate) seen: Vec<UnixMillis>,
+    /// Whether a restore has taken back its transaction.
+    pub(crate) is_undone: bool,
+    pub(crate) is_pruned: bool,
+    pub(crate) was_unclaimed: bool,
+    /// Whether the log has deleted it while it was unclaimed.
+    pub(crate) was_given_up: bool,
+    /// Whether it was in the log while a node of 0.3 was in the mesh.
+    pub(crate) has_met_older: bool,
+    pub(crate) fates: [Fate; 3],
+}
+
+/// What has happened to a message at one reader.
+#[derive(Debug, Default)]
+pub(crate) struct Fate {
+    /// Whether the reader must get it.
+    pub(crate) is_due: bool,
+    /// Number of times that the handler will still fail.
+    pub(crate) failures: u32,
+    /// Its state in the log's tables.
+    pub(crate) state: Option<String>,
+    pub(crate) was_parked: bool,
+    pub(crate) has_expired: bool,
+    /// Whether an operator has ordered to drop or move the reader's messages since its commit.
+    pub(crate) may_be_dropped: bool,
+    pub(crate) was_dropped: bool,
+    /// Whether the warehouse may have taken it over.
+    pub(crate) may_have_heir: bool,
+    pub(crate) was_replayed: bool,
+    /// Whether it has arrived without the log's envelope, as between nodes of 0.3.
+    pub(crate) came_bare: bool,
+    /// Whether it was handled after `keep`. It may have expired before, on a node that crashed before it wrote that.
+    pub(crate) was_overdue: bool,
+    /// The group that has last handled it.
+    pub(crate) handled_by: Option<Group>,
+    /// Whether a restore has taken back its handling.
+    pub(crate) was_taken_back: bool,
+    /// Whether all who knew that it was handled have been restored.
+    pub(crate) is_forgotten: bool,
+}
+
+impl Fate {
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.state.as_deref(), Some("waiting" | "again" | "parked"))
+    }
+}
+
+impl Run {
+    /// Reads the log's tables after they have changed.
+    pub(crate) fn observe(&mut self) {
+        let database = &self.shop.database;
+        let progress = database.select(
+            "SELECT CAST(body AS integer), queue, state, seen FROM wattle_outbox_progress JOIN \
+             (SELECT position, body FROM wattle_outbox UNION ALL \
+             SELECT position, body FROM wattle_outbox_retained) USING (position)",
+            |row| <(i64, String, String, i64)>::try_from(row),
+        );
+        let mut is_in_log = vec![false; self.messages.len()];
+        for table in ["wattle_outbox", "wattle_outbox_retained"] {
+            let numbers = database.numbers(&format!("SELECT CAST(body AS integer) FROM {table}"));
+            numbers.into_iter().for_each(|number| is_in_log[number] = true);
+        }
+
+        let unclaimed_before = std::mem::take(&mut self.shop.unclaimed);
+        self.messages.iter_mut().flat_map(|one| &mut one.fates).for_each(|fate| fate.state = None);
+        for (number, queue, state, seen) in progress {
+            self.observe_progress(number as usize, &queue.parse().unwrap(), state, seen);
+        }
+
+        for (number, is_in_log) in is_in_log.into_iter().enumerate() {
+            let message = &mut self.messages[number];
+            let was_pruned = std::mem::replace(&mut message.is_pruned, !is_in_log);
+            if is_in_log || was_pruned || message.is_undone {
+                continue;
+            }
+            let is_given_up = unclaimed_before.contains(&number);
+            message.was_given_up |= is_given_up;
+            let age = self.elapsed - message.committed;
+            let least = if is_given_up { self.plan.keep } else { self.plan.retain };
+            let may_go = age >= least || (!is_given_up && self.plan.max_messages.is_some());
+            self.note(format!("message {number} is pruned"));
+            self.ensure(may_go, Oracle::Kept, || format!("message {number} is deleted early"));
+        }
+    }
+
+    fn observe_progress(&mut self, number: usize, queue: &Group, state: String, seen: i64) {
+        let message = &mut self.messages[number];
+        let seen = UnixMillis(seen as u64);
+        if !message.seen.contains(&seen) {
+            message.seen.push(seen);
+        }
+        let Some(reader) = Reader::of(queue) else {
+            message.was_unclaimed = true;
+            self.shop.unclaimed.insert(number);
+            return;
+        };
+
+        let fate = &mut message.fates[reader as usize];
+        fate.was_parked |= state == "parked";
+        fate.was_dropped |= state == "dropped" && fate.may_be_dropped;
+        let has_expired = state == "expired";
+        if !fate.is_open() {
+            fate.state = Some(state);
+        }
+        if has_expired {
+            self.expired(number, reader);
+        }
+    }
+
+    pub(crate) fn expired(&mut self, number: usize, reader: Reader) {
+        let message = &mut self.messages[number];
+        message.fates[reader as usize].has_expired = true;
+        let is_old = self.elapsed - message.committed >= self.plan.keep;
+        self.ensure(is_old, Oracle::Kept, || format!("message {number} expires early"));
+    }
+
+    /// Releases the changing reader from the messages that need not wait for it, and that the log has not given to it yet.
+    pub(crate) fn release_unawaited(&mut self) {
+        let reader = self.plan.changing;
+        let has_heir = self.plan.takes[Reader::Warehouse as usize] == Takes::All
+            && self.receiver.has_late_warehouse;
+        for subject in (0..SUBJECTS.len()).filter(|it| !self.plan.takes(reader, *it)) {
+            // A message without any subscriber is unclaimed, and so goes to the next one.
+            let is_awaited = !self.plan.has_taker(subject)
+                || (self.plan.takes[reader as usize] != Takes::Removed
+                    && !self.shop.has_ended_wait
+                    && self.log_knows(reader, subject));
+            for message in self.messages.iter_mut().filter(|one| one.subject == subject) {
+                let fate = &mut message.fates[reader as usize];
+                fate.is_due &= is_awaited || fate.state.is_some() || message.is_pruned;
+                fate.may_have_heir |= has_heir;
+            }
+        }
+    }
+
+    /// Whether the log has stored that the present group of `reader` was the last of its groups to take `subject`.
+    pub(crate) fn log_knows(&self, reader: Reader, subject: usize) -> bool {
+        let query = "SELECT value FROM wattle_outbox_state WHERE name = 'subscriptions'";
+        let stored = self.shop.database.select(query, |row| row.get::<_, String>(0));
+        let Some(history) = stored.first() else { return false };
+        let history: Value = serde_json::from_str(history).unwrap();
+
+        let subject = SUBJECTS[subject].parse().unwrap();
+        let entries = history["entries"].as_array().unwrap().iter().filter_map(|entry| {
+            let group: Group = entry["group"].as_str()?.parse().ok()?;
+            let pattern: SubjectPattern = entry["pattern"].as_str()?.parse().ok()?;
+            let is_meant = Reader::of(&group) == Some(reader) && pattern.matches(&subject);
+            is_meant.then_some((entry["since"].as_u64()?, group))
+        });
+        entries.max().is_some_and(|(_, group)| group == self.plan.group(reader))
+    }
+}

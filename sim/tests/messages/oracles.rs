@@ -1,0 +1,318 @@
+//! The properties that every run must have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use wattle_contracts::message::Group;
+use wattle_mesh_core::outbox::{LostMessages, Order, Outbox};
+
+use crate::app::{Reader, Takes, WEEK};
+use crate::messages::Message;
+use crate::steps::groups;
+use crate::{Mutant, Run};
+
+/// The most turns that may pass before time must.
+const MAX_TURNS: usize = 5000;
+
+/// The largest stored value of a log, in bytes.
+const MAX_VALUE: usize = 16 << 10;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Oracle {
+    /// No reader handles a message twice.
+    Once,
+    /// Each message is handled, or listed as waiting, parked, unclaimed, expired, dropped or in a gap.
+    Accounted,
+    /// Without faults, only messages without a subscriber wait, and the status counts exactly those.
+    Drained,
+    /// A reader handles the messages of a subject in the order of their commits.
+    Order,
+    /// A reported gap has a message that its inbox has lost, and that the log no longer has.
+    TrueGap,
+    /// No message expires before `keep`, or is deleted before `retain`.
+    Kept,
+    /// An idle log runs no statement, and no node works without a pause.
+    Quiet,
+    /// The log's tables stay within their bounds, and are empty in the end.
+    Bounded,
+}
+
+#[derive(Debug)]
+pub(crate) struct Violation {
+    pub(crate) oracle: Oracle,
+    #[allow(dead_code, reason = "a failed test prints it")]
+    what: String,
+}
+
+/// A gap that a log has reported.
+pub(crate) struct Gap {
+    pub(crate) queue: Group,
+    lost: LostMessages,
+    /// Whether it was dismissed, or a restore of the shop may have taken back the report.
+    pub(crate) may_be_unlisted: bool,
+}
+
+impl Message {
+    fn is_in(&self, LostMessages { after, until }: LostMessages) -> bool {
+        self.seen.iter().any(|seen| after.is_none_or(|after| after <= *seen) && *seen <= until)
+    }
+
+    /// Whether `reader` may handle it again, as `group`.
+    fn may_repeat(&self, reader: Reader, group: &Group) -> bool {
+        let fate = &self.fates[reader as usize];
+        if reader.inbox().is_some() {
+            // An inbox knows a message by its group. Only an envelope names the former one.
+            let is_renamed = fate.handled_by.as_ref() != Some(group);
+            return is_renamed && (fate.was_replayed || fate.is_forgotten || self.has_met_older);
+        }
+        // Without an inbox, a node knows a message by its id only if that is neither a copy nor sent again on purpose.
+        let is_sent_again = fate.was_replayed || fate.was_parked || self.was_unclaimed;
+        is_sent_again || fate.is_forgotten || self.has_met_older
+    }
+
+    /// Whether later messages of its subject may overtake it at `reader`.
+    fn may_be_late(&self, reader: Reader, was_renamed: bool) -> bool {
+        let fate = &self.fates[reader as usize];
+        let was_set_aside =
+            fate.was_parked || fate.has_expired || fate.was_overdue || fate.may_be_dropped;
+        // Each group catches up by itself, and only with what has come in an envelope.
+        let is_caught_up_apart = fate.was_taken_back && (was_renamed || fate.came_bare);
+        !fate.is_due
+            || was_set_aside
+            || fate.was_replayed
+            || fate.may_have_heir
+            || is_caught_up_apart
+            || (self.was_unclaimed && self.has_met_older)
+    }
+}
+
+impl Run {
+    pub(crate) fn ensure(&mut self, holds: bool, oracle: Oracle, what: impl FnOnce() -> String) {
+        if !holds && self.violation.is_none() {
+            self.violation = Some(Violation { oracle, what: what() });
+        }
+    }
+
+    /// Checks a message that `group` has just booked.
+    pub(crate) fn check_booking(&mut self, number: usize, group: &Group) {
+        let reader = Reader::of(group).unwrap();
+        let message = &self.messages[number];
+        let was_handled = message.fates[reader as usize].handled_by.is_some();
+        let is_repeated = was_handled
+            && self.receiver.booked(reader).iter().filter(|it| **it == number).count() > 1;
+        if !is_repeated {
+            let was_overdue = self.elapsed - message.committed >= self.plan.keep;
+            let fate = &mut self.messages[number].fates[reader as usize];
+            fate.handled_by = Some(group.clone());
+            fate.was_overdue = was_overdue;
+            return;
+        }
+
+        let state = format!("{message:?}");
+        let may_repeat = message.may_repeat(reader, group);
+        self.ensure(may_repeat, Oracle::Once, || format!("{group} books {number} again: {state}"));
+    }
+
+    pub(crate) fn check_gap(&mut self, queue: Group, lost: LostMessages) {
+        self.note(format!("{queue} has a gap: {lost:?}"));
+        let reader = Reader::of(&queue).unwrap();
+        let is_true = self.messages.iter().any(|message| {
+            message.fates[reader as usize].was_taken_back
+                && message.is_pruned
+                && message.is_in(lost)
+        });
+        self.ensure(is_true, Oracle::TrueGap, || format!("{queue} has lost nothing in {lost:?}"));
+        self.gaps.push(Gap { queue, lost, may_be_unlisted: false });
+    }
+
+    /// Ends the faults and checks the run. Then repairs everything, and checks that nothing is left.
+    pub(crate) fn check_end(&mut self) {
+        self.note("== the faults end".into());
+        self.fault_rate = 0.0;
+        self.pace = 1.0;
+        self.receiver.is_connected = true;
+        self.set_older(None);
+        self.idle(60, SECOND);
+        self.check_bounds();
+        // A restore that nobody has recorded is found by the daily probe.
+        self.idle(1, Duration::from_secs(25 * 3600));
+        self.idle(120, SECOND);
+        self.check_messages();
+
+        self.note("== the operator repairs everything".into());
+        self.messages.iter_mut().flat_map(|one| &mut one.fates).for_each(|fate| fate.failures = 0);
+        self.subscribe(self.plan.changing, Takes::All);
+        self.idle(60, SECOND);
+        let to = self.plan.group(Reader::Office);
+        let from = groups(Reader::Office).into_iter().find(|group| *group != to).unwrap();
+        self.tell_log(|outbox, _| outbox.order(&Order::Move { from, to }));
+        self.idle(1, SECOND);
+        Reader::ALL.into_iter().for_each(|reader| self.retry(reader));
+        self.idle(60, SECOND);
+        self.check_messages();
+        self.check_order();
+
+        self.idle(1, WEEK * 2);
+        self.idle(20, SECOND);
+        self.check_empty();
+        self.check_quiet();
+    }
+
+    /// Lets `count` pauses pass. After each, the nodes work until they wait for a time.
+    fn idle(&mut self, count: usize, pause: Duration) {
+        for _ in 0..count {
+            if self.violation.is_some() {
+                return;
+            }
+            self.elapsed += pause;
+            if self.is(Mutant::Polls) {
+                self.tell_log(Outbox::log_committed);
+            }
+            let rests = (0..MAX_TURNS).any(|_| !self.turn() && !self.turn());
+            self.ensure(rests, Oracle::Quiet, || "a node works without a pause".into());
+        }
+    }
+
+    fn check_messages(&mut self) {
+        let unwritten = self.messages.iter().flat_map(|one| &one.fates).filter(|it| it.is_open());
+        let unwritten = unwritten.count();
+        self.tell_log(|outbox, _| outbox.order(&Order::Record));
+        self.idle(1, SECOND);
+        let open =
+            self.messages.iter().flat_map(|one| &one.fates).filter(|it| it.is_open()).count();
+        self.ensure(open >= unwritten, Oracle::Drained, || "results were not written".into());
+
+        let booked = Reader::ALL.map(|reader| BTreeSet::from_iter(self.receiver.booked(reader)));
+        for reader in Reader::ALL {
+            self.check_waiting(reader);
+            let gaps = self.listed_gaps(reader);
+            let missing = (0..self.messages.len()).find(|number| {
+                let message = &self.messages[*number];
+                let fate = &message.fates[reader as usize];
+                let is_with = |reader: Reader, gaps: &[LostMessages]| {
+                    booked[reader as usize].contains(number)
+                        || self.is_listed(*number, reader, gaps)
+                };
+                let is_with_heir = || {
+                    fate.may_have_heir
+                        && is_with(Reader::Warehouse, &self.listed_gaps(Reader::Warehouse))
+                };
+                fate.is_due && !message.is_undone && !is_with(reader, &gaps) && !is_with_heir()
+            });
+            let what = missing.map(|it| format!("{reader:?} lacks {it}: {:?}", self.messages[it]));
+            self.ensure(what.is_none(), Oracle::Accounted, || what.unwrap_or_default());
+        }
+    }
+
+    fn is_listed(&self, number: usize, reader: Reader, gaps: &[LostMessages]) -> bool {
+        let message = &self.messages[number];
+        let fate = &message.fates[reader as usize];
+        let is_unclaimed =
+            self.shop.unclaimed.contains(&number) && !self.plan.has_taker(message.subject);
+        let is_in_gap = message.is_pruned && gaps.iter().any(|gap| message.is_in(*gap));
+        // The inbox of a removed group can be asked only when the group returns, which it does before the last check.
+        let is_unasked = self.plan.takes[reader as usize] == Takes::Removed;
+        fate.is_open()
+            || fate.has_expired
+            || fate.was_dropped
+            || is_unclaimed
+            || message.was_given_up
+            // As in 0.3, nobody notices that a restore has taken back a message that came without an envelope.
+            || (fate.was_taken_back && (is_in_gap || is_unasked || fate.came_bare))
+    }
+
+    fn listed_gaps(&self, reader: Reader) -> Vec<LostMessages> {
+        let is_own = |queue: &Group| Reader::of(queue) == Some(reader);
+        let listed = self.status(self.leader).into_iter().filter(|status| is_own(&status.group));
+        let former = self.gaps.iter().filter(|gap| gap.may_be_unlisted && is_own(&gap.queue));
+        listed.flat_map(|status| status.lost).chain(former.map(|gap| gap.lost)).collect()
+    }
+
+    fn check_waiting(&mut self, reader: Reader) {
+        let stranded = self.messages.iter().position(|message| {
+            let fate = &message.fates[reader as usize];
+            let waits = fate.is_open() && fate.state.as_deref() != Some("parked");
+            // A copy can wait for a group of which the restored log has never heard, until an operator moves it.
+            let needs_move = fate.is_forgotten && message.has_met_older && reader == Reader::Office;
+            waits && !needs_move && self.plan.takes(reader, message.subject)
+        });
+        let status = self.status(self.leader);
+        self.ensure(stranded.is_none(), Oracle::Drained, || {
+            format!("message {stranded:?} still waits for {reader:?}: {status:?}")
+        });
+
+        let query = "SELECT queue FROM wattle_outbox_progress WHERE state IN ('waiting', 'again', 'parked')";
+        let queues = self.shop.database.select(query, |row| row.get::<_, String>(0));
+        let is_own = |queue: &Group| Reader::of(queue) == Some(reader);
+        let open = queues.iter().filter(|queue| is_own(&queue.parse().unwrap())).count();
+        let own = status.iter().filter(|status| is_own(&status.group));
+        let listed: usize = own.map(|status| status.waiting + status.parked).sum();
+        // The node's disk may also hold copies of messages that another leader has settled, or that a restore has undone.
+        let has_strays = self.messages.iter().any(|one| one.has_met_older);
+        self.ensure(listed == open || (has_strays && listed > open), Oracle::Drained, || {
+            format!("{open} messages are open for {reader:?}, and {listed} listed: {status:?}")
+        });
+
+        let unclaimed: usize = status.iter().map(|status| status.unclaimed).sum();
+        let stored = self.shop.unclaimed.len();
+        self.ensure(unclaimed == stored, Oracle::Drained, || {
+            format!("{stored} messages are unclaimed, and {unclaimed} listed")
+        });
+    }
+
+    fn check_order(&mut self) {
+        for reader in Reader::ALL {
+            let was_renamed = reader == Reader::Office && self.plan.was_renamed;
+            let mut seen = BTreeSet::new();
+            let mut last = BTreeMap::new();
+            for number in self.receiver.booked(reader).into_iter().filter(|it| seen.insert(*it)) {
+                let message = &self.messages[number];
+                let fate = &message.fates[reader as usize];
+                if message.is_undone {
+                    continue;
+                }
+                let (of_all, of_checked) = last.entry(message.subject).or_insert((0, 0));
+                // Without an envelope, an inbox can't tell that it is behind, and takes a newer message.
+                let highest = if fate.was_taken_back { *of_checked } else { *of_all };
+                *of_all = number.max(*of_all);
+                if !fate.came_bare {
+                    *of_checked = number.max(*of_checked);
+                }
+                if number < highest && !message.may_be_late(reader, was_renamed) {
+                    let what = format!("{reader:?} books {number} after {highest}: {message:?}");
+                    return self.ensure(false, Oracle::Order, || what);
+                }
+            }
+        }
+    }
+
+    fn check_bounds(&mut self) {
+        let database = &self.shop.database;
+        let retained =
+            database.numbers("SELECT 1 FROM wattle_outbox_retained WHERE NOT is_unclaimed");
+        let sizes = database.numbers("SELECT length(value) FROM wattle_outbox_state");
+        let fits = self.plan.max_messages.is_none_or(|most| retained.len() <= most as usize);
+        self.ensure(fits, Oracle::Bounded, || format!("{} are retained", retained.len()));
+        let fits = sizes.iter().all(|size| *size <= MAX_VALUE);
+        self.ensure(fits, Oracle::Bounded, || format!("the stored values have {sizes:?} bytes"));
+    }
+
+    fn check_empty(&mut self) {
+        for table in ["wattle_outbox", "wattle_outbox_retained", "wattle_outbox_progress"] {
+            let left = self.shop.database.numbers(&format!("SELECT position FROM {table}"));
+            self.ensure(left.is_empty(), Oracle::Bounded, || format!("{table} keeps {left:?}"));
+        }
+        let is_empty = self.senders[self.leader].outbox.is_empty();
+        let status = self.status(self.leader);
+        self.ensure(is_empty, Oracle::Bounded, || format!("the outbox keeps {status:?}"));
+    }
+
+    fn check_quiet(&mut self) {
+        let before = self.shop.tasks;
+        self.idle(50, Duration::from_secs(3600));
+        let tasks = self.shop.tasks - before;
+        self.ensure(tasks == 0, Oracle::Quiet, || format!("an idle log runs {tasks} tasks"));
+    }
+}

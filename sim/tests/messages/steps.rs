@@ -1,0 +1,350 @@
+//! The schedule of a run: sales, faults, restores and an operator's commands.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::Rng as _;
+use rand::seq::IndexedRandom as _;
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::message::{Group, Published};
+use wattle_mesh_core::outbox::{MessageOrigin, Order, Outbox, OutboxWriter, PublishedFrom, Replay};
+
+use crate::Run;
+use crate::app::{Reader, SUBJECTS, Takes};
+use crate::messages::{Fate, Message};
+use crate::network::OlderNode;
+
+const STEPS: usize = 80;
+
+/// The most turns for which the operator waits for an order.
+const PATIENCE: usize = 200;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Sell,
+    SellMany,
+    SellPoison,
+    RollBack,
+    RestartTill,
+    Wait,
+    Partition,
+    RestartSender,
+    ChangeLeader,
+    LeadBriefly,
+    Reload,
+    RestartReceiver,
+    BackUp,
+    RestoreReceiver,
+    RestoreShop,
+    Resubscribe,
+    Rename,
+    AddWarehouse,
+    Retry,
+    DropParked,
+    DropAll,
+    Move,
+    Replay,
+    Dismiss,
+    Upgrade,
+    AddOlderNode,
+}
+
+/// Each step with its weight, and the share of the runs that have it. Faults that are always together can hide each other.
+const WEIGHTS: [(Step, u32, f64); 26] = [
+    (Step::Sell, 30, 1.0),
+    (Step::SellMany, 1, 0.15),
+    (Step::SellPoison, 4, 0.5),
+    (Step::RollBack, 3, 0.5),
+    (Step::RestartTill, 2, 0.5),
+    (Step::Wait, 8, 1.0),
+    (Step::Partition, 3, 0.5),
+    (Step::RestartSender, 3, 0.6),
+    (Step::ChangeLeader, 3, 0.6),
+    (Step::LeadBriefly, 2, 0.3),
+    (Step::Reload, 2, 0.4),
+    (Step::RestartReceiver, 2, 0.5),
+    (Step::BackUp, 8, 1.0),
+    (Step::RestoreReceiver, 4, 0.7),
+    (Step::RestoreShop, 2, 0.4),
+    (Step::Resubscribe, 5, 0.6),
+    (Step::Rename, 2, 0.35),
+    (Step::AddWarehouse, 1, 0.3),
+    (Step::Retry, 3, 0.6),
+    (Step::DropParked, 1, 0.3),
+    (Step::DropAll, 1, 0.2),
+    (Step::Move, 2, 0.25),
+    (Step::Replay, 2, 0.35),
+    (Step::Dismiss, 1, 0.2),
+    (Step::Upgrade, 2, 1.0),
+    (Step::AddOlderNode, 1, 0.15),
+];
+
+impl Run {
+    pub(crate) fn take_steps(&mut self) {
+        let mut steps = WEIGHTS.to_vec();
+        steps.retain(|(.., share)| self.rng.random_bool(*share));
+        for _ in 0..STEPS {
+            let (step, ..) =
+                *steps.choose_weighted(&mut self.rng, |(_, weight, _)| *weight).unwrap();
+            self.note(format!("== {step:?}"));
+            self.take(step);
+
+            let turns = *[0, 1, 3, 8, 25].choose(&mut self.rng).unwrap();
+            self.pass(turns, Duration::from_millis(100));
+        }
+    }
+
+    /// Lets `turns` pass, each of at most `longest`.
+    fn pass(&mut self, turns: usize, longest: Duration) {
+        for _ in 0..turns {
+            self.elapsed += Duration::from_millis(self.rng.up_to(longest).as_millis() as u64 + 1);
+            self.turn();
+        }
+    }
+
+    fn take(&mut self, step: Step) {
+        let reader = *Reader::ALL.choose(&mut self.rng).unwrap();
+        let reader = if self.rng.random_bool(0.6) { self.plan.changing } else { reader };
+        let sender = self.rng.random_range(0..2);
+        match step {
+            Step::Sell => self.sell(1..4, 0, true),
+            Step::SellMany => self.sell(20..300, 0, true),
+            Step::SellPoison => self.sell(1..2, 6, true),
+            Step::RollBack => self.sell(1..4, 0, false),
+            Step::RestartTill => self.shop.writers[sender] = OutboxWriter::new(self.rng.random()),
+            Step::Wait => self.pass(20, Duration::from_secs(1)),
+            Step::Partition => {
+                self.receiver.is_connected ^= true;
+                self.review();
+            }
+            Step::RestartSender => self.restart_sender(sender),
+            Step::ChangeLeader => {
+                self.close_log();
+                self.leader = 1 - self.leader;
+                self.open_log();
+            }
+            Step::LeadBriefly => self.lead_briefly(),
+            Step::Reload => self.tell_log(Outbox::reload_log),
+            Step::RestartReceiver => self.restart_receiver(),
+            Step::BackUp => {
+                self.shop.database.back_up();
+                self.receiver.back_up();
+            }
+            Step::RestoreReceiver if reader == Reader::Warehouse => self.restore_receiver(reader),
+            Step::RestoreReceiver => self.restore_receiver(Reader::Office),
+            Step::RestoreShop => self.restore_shop(),
+            Step::Resubscribe => {
+                let all = [Takes::All, Takes::All, Takes::Narrowed, Takes::Typo, Takes::Removed];
+                let takes = *all.choose(&mut self.rng).unwrap();
+                self.subscribe(self.plan.changing, takes);
+            }
+            Step::Rename => self.rename(),
+            Step::AddWarehouse => self.add_warehouse(),
+            Step::Retry => self.retry(reader),
+            Step::DropParked => self.drop(reader, false),
+            Step::DropAll => self.drop(reader, true),
+            Step::Move => self.hand_over(),
+            Step::Replay => self.replay(reader),
+            Step::Dismiss => self.dismiss(reader),
+            Step::Upgrade => self.set_older(None),
+            Step::AddOlderNode => self.set_older(self.older.or(Some(OlderNode::Bystander))),
+        }
+    }
+
+    /// Publishes messages in one transaction. Each handler fails up to `failures` times.
+    fn sell(&mut self, count: std::ops::Range<usize>, failures: u32, commits: bool) {
+        let [till, sales]: [ComponentId; 2] =
+            ["chain/till", "chain/sales"].map(|id| id.parse().unwrap());
+        let desired = &self.declared.desired;
+        let from = PublishedFrom::of(desired, MessageOrigin::Mesh, &till, &sales).unwrap();
+        let writer = self.shop.writers.choose(&mut self.rng).unwrap();
+        let database = &self.shop.database;
+        let first = self.messages.len();
+
+        database.execute("BEGIN");
+        for number in first..first + self.rng.random_range(count) {
+            let subject = self.rng.random_range(0..SUBJECTS.len());
+            // A handler that got such a body would find no such message.
+            let body = if commits { number } else { usize::MAX }.to_string();
+            let name = SUBJECTS[subject].parse().unwrap();
+            let staged =
+                writer.stage(desired, (&till, &["shop".into()]), &from, &name, body.as_bytes());
+            let Some(Published::Staged { statements, .. }) = staged else { panic!("not staged") };
+            statements.iter().for_each(|statement| _ = database.run(statement).unwrap());
+            database.execute(&format!("INSERT INTO sold VALUES ({number})"));
+
+            let fates = Reader::ALL.map(|reader| Fate {
+                is_due: reader == self.plan.changing || self.plan.takes(reader, subject),
+                failures: self.rng.random_range(0..=failures),
+                ..Fate::default()
+            });
+            self.messages.extend(commits.then(|| Message {
+                subject,
+                committed: self.elapsed,
+                has_met_older: self.older.is_some(),
+                fates,
+                ..Message::default()
+            }));
+        }
+        database.end(commits);
+        if !commits {
+            // A cached statement would outlive a table that this transaction has created.
+            self.shop.database.forget_statements();
+        }
+
+        let subjects = self.messages.iter().map(|message| message.subject).enumerate().skip(first);
+        self.note(format!("messages and their subjects: {:?}", Vec::from_iter(subjects)));
+        self.release_unawaited();
+        self.tell_log(Outbox::log_committed);
+    }
+
+    /// Lets the other node lead for a moment, which is too short for this one to close its log.
+    fn lead_briefly(&mut self) {
+        self.leader = 1 - self.leader;
+        self.open_log();
+        self.pass(30, Duration::from_millis(100));
+        self.close_log();
+        self.leader = 1 - self.leader;
+        self.tell_log(Outbox::reload_log);
+    }
+
+    fn restore_shop(&mut self) {
+        self.close_log();
+        let backup = self.shop.database.restore(&mut self.rng);
+        let sold = BTreeSet::from_iter(self.shop.database.numbers("SELECT number FROM sold"));
+        self.note(format!("the shop is restored to backup {backup}, up to {:?}", sold.last()));
+        for (number, message) in self.messages.iter_mut().enumerate() {
+            message.is_undone |= !sold.contains(&number);
+            message.has_met_older |= self.older.is_some();
+        }
+        self.observe();
+
+        // The log may no longer know under which name the office has handled these.
+        let knows_name = !self.plan.was_renamed && self.log_knows(Reader::Office, 1);
+        for message in self.messages.iter_mut().filter(|message| !message.is_pruned) {
+            let fate = &mut message.fates[Reader::Office as usize];
+            fate.is_forgotten |= !knows_name && (fate.state.is_none() || fate.is_open());
+        }
+        self.gaps.iter_mut().for_each(|gap| gap.may_be_unlisted = true);
+        self.release_unawaited();
+        self.open_log();
+    }
+
+    pub(crate) fn subscribe(&mut self, reader: Reader, takes: Takes) {
+        self.note(format!("{reader:?} takes {takes:?}"));
+        self.plan.takes[reader as usize] = takes;
+        self.declare();
+    }
+
+    fn declare(&mut self) {
+        self.declared = self.plan.declare();
+        self.release_unawaited();
+        self.review();
+    }
+
+    fn rename(&mut self) {
+        if self.plan.changing != Reader::Office {
+            return;
+        }
+        self.plan.is_renamed ^= true;
+        self.plan.was_renamed = true;
+        self.subscribe(Reader::Office, Takes::All);
+        // Beside other subscribers, a new name that arrives together with a typo looks like a removal.
+        self.order(&Order::Record);
+    }
+
+    fn add_warehouse(&mut self) {
+        if self.plan.takes[Reader::Warehouse as usize] == Takes::Removed {
+            self.receiver.has_late_warehouse = true;
+            self.subscribe(Reader::Warehouse, Takes::All);
+        }
+    }
+
+    pub(crate) fn set_older(&mut self, older: Option<OlderNode>) {
+        self.older = older;
+        for message in self.messages.iter_mut().filter(|message| !message.is_pruned) {
+            message.has_met_older |= older.is_some();
+        }
+        self.review();
+    }
+
+    pub(crate) fn retry(&mut self, reader: Reader) {
+        for group in groups(reader) {
+            (0..2).for_each(|sender| self.retry_parked(sender, &group));
+        }
+    }
+
+    fn drop(&mut self, reader: Reader, drops_waiting: bool) {
+        let group = groups(reader).choose(&mut self.rng).unwrap().clone();
+        self.note(format!("dropping for {group}"));
+        if drops_waiting {
+            self.end_wait(reader);
+            self.fates(reader).for_each(|fate| fate.may_be_dropped = true);
+            self.order(&Order::Drop(group.clone()));
+        }
+        self.fates(reader).for_each(|fate| fate.may_be_dropped |= fate.was_parked);
+        (0..2).for_each(|sender| self.drop_messages(sender, &group, drops_waiting));
+        self.order(&Order::Record);
+    }
+
+    /// Moves the changing reader's messages to the warehouse, or those of the office's former group to its present one.
+    fn hand_over(&mut self) {
+        let reader = self.plan.changing;
+        let from = groups(reader).choose(&mut self.rng).unwrap().clone();
+        let mut to = self.plan.group(reader);
+        if to == from {
+            to = self.plan.group(Reader::Warehouse);
+            self.fates(reader).for_each(|fate| fate.may_have_heir = true);
+        }
+        self.note(format!("moving from {from} to {to}"));
+        self.end_wait(reader);
+        self.order(&Order::Move { from, to });
+    }
+
+    fn end_wait(&mut self, reader: Reader) {
+        self.shop.has_ended_wait |= reader == self.plan.changing;
+        self.release_unawaited();
+    }
+
+    fn replay(&mut self, reader: Reader) {
+        let subject = self.rng.random_range(0..SUBJECTS.len() + 1);
+        let subjects = SUBJECTS.get(subject).map(|subject| subject.parse().unwrap());
+        for message in &mut self.messages {
+            let is_selected = subjects.is_none() || message.subject == subject;
+            message.fates[reader as usize].was_replayed |= is_selected;
+        }
+        let group = self.plan.group(reader);
+        self.note(format!("replaying {subjects:?} to {group}"));
+        self.order(&Order::Replay(Replay { group, since: None, until: None, subjects }));
+    }
+
+    fn dismiss(&mut self, reader: Reader) {
+        let group = self.plan.group(reader);
+        self.order(&Order::Dismiss(group.clone()));
+        for gap in self.gaps.iter_mut().filter(|gap| gap.queue == group) {
+            gap.may_be_unlisted = true;
+        }
+    }
+
+    /// Gives an order, and waits for its result. An order that takes too long ends with its log.
+    fn order(&mut self, order: &Order) {
+        let ticket = self.tell_log(|outbox, _| outbox.order(order));
+        for _ in 0..PATIENCE {
+            if self.senders[self.leader].outbox.order_result(ticket).is_some() {
+                return;
+            }
+            self.pass(1, Duration::from_millis(100));
+        }
+        self.note("the order takes too long".into());
+        self.restart_sender(self.leader);
+    }
+
+    fn fates(&mut self, reader: Reader) -> impl Iterator<Item = &mut Fate> {
+        self.messages.iter_mut().map(move |message| &mut message.fates[reader as usize])
+    }
+}
+
+/// All names that the group of `reader` can have.
+pub(crate) fn groups(reader: Reader) -> Vec<Group> {
+    reader.groups().iter().map(|name| format!("chain/{name}").parse().unwrap()).collect()
+}
