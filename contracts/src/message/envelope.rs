@@ -37,6 +37,8 @@ pub struct FromLog {
     pub formerly: Vec<Group>,
     /// The cell in which it was published, unless that is the sender's.
     pub site: Option<CellName>,
+    /// A new id that the inbox records now, even if it has the message already. A restore to any earlier moment lacks it.
+    pub bookmark: Option<MessageId>,
 }
 
 /// A list of ids that names each run of one publisher once.
@@ -110,7 +112,7 @@ mod tests {
         let envelope = Envelope { settled_from: Some(5), log: Some(log) };
         let wrapped = envelope.wrap(b"tea".to_vec());
         let (seven, eight) = ("07".repeat(32), "08".repeat(32));
-        let golden = format!("020105010103612f6202{seven}0201fb2c01{eight}01010002000000746561");
+        let golden = format!("020105010103612f6202{seven}0201fb2c01{eight}0101000200000000746561");
         assert_eq!(hex::encode(&wrapped[MAGIC.len()..]), golden);
         assert_eq!(Envelope::split(&wrapped), (envelope, &b"tea"[..]));
 

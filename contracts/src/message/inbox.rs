@@ -47,11 +47,23 @@ const LOOK_UP: &str = "SELECT coalesce(group_concat(\
 const RECORD: &str = "INSERT INTO wattle_inbox (stream, sequence, floor) VALUES ($1, $2, $3) \
      ON CONFLICT DO NOTHING";
 
+/// Extends the run that ends before the bookmark. A node of 0.3 need not know it.
+const RECORD_BOOKMARK: &str = "INSERT INTO wattle_inbox_position VALUES ($1, \
+     coalesce((SELECT first FROM (SELECT first, last FROM wattle_inbox_position \
+       WHERE stream = $1 AND first BETWEEN 0 AND $2 ORDER BY first DESC LIMIT 1) WHERE last >= $2 - 1), $2), $2) \
+     ON CONFLICT DO UPDATE SET last = max(last, excluded.last)";
+
 const FORGET: [&str; 2] = [
     "INSERT INTO wattle_inbox_position VALUES ($1, -1, $2 - 1) \
      ON CONFLICT DO UPDATE SET last = excluded.last WHERE excluded.last > last",
     "DELETE FROM wattle_inbox_position WHERE stream = $1 AND first BETWEEN 0 AND $2 AND last < $2",
 ];
+
+/// Number of a stream's last bookmarks that an inbox knows exactly. No delivery is overtaken by as many.
+const EXACT_BOOKMARKS: i64 = 1 << 16;
+
+/// An inbox forgets the older ones with one in this many.
+const BOOKMARK_FORGET_INTERVAL: i64 = 61;
 
 /// A message as an inbox names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +89,8 @@ pub struct InboxEntry {
     pub after: Vec<InboxKey>,
     /// The same message under the groups for which it has waited before.
     pub formerly: Vec<InboxKey>,
+    /// See [`FromLog::bookmark`](super::FromLog::bookmark).
+    pub bookmark: Option<InboxKey>,
     /// Whether its deadline has passed.
     pub is_late: bool,
 }
@@ -127,19 +141,39 @@ impl InboxEntry {
         }
     }
 
-    /// Records the message. Only valid unless the inbox is behind, or it would forget what it lacks.
-    pub fn record(&self) -> Vec<SqlStatement> {
-        let Some(InboxKey { stream, sequence }) = &self.key else { return Vec::new() };
-        let statement = |text, numbers: &[i64]| {
-            let numbers = numbers.iter().copied().map(SqlValue::Integer);
-            let stream = SqlValue::Text(stream.clone());
-            SqlStatement::change(text, [stream].into_iter().chain(numbers).collect())
+    /// Records the message unless the inbox has it, and the bookmark. An inbox that is behind records nothing, or it would
+    /// forget what it lacks.
+    pub fn record(&self, verdict: &InboxVerdict) -> Vec<SqlStatement> {
+        let key = match verdict {
+            InboxVerdict::Behind(_) => return Vec::new(),
+            InboxVerdict::Recorded => None,
+            InboxVerdict::Inherited | InboxVerdict::New => self.key.as_ref(),
         };
 
-        let mut all = vec![statement(RECORD, &[*sequence, self.floor])];
-        if let Some(below) = self.forget_below {
-            all.extend(FORGET.map(|text| statement(text, &[below])));
+        let mut all = Vec::new();
+        if let Some(key) = key {
+            all.push(key.statement(RECORD, &[key.sequence, self.floor]));
+            all.extend(self.forget_below.into_iter().flat_map(|below| key.forget(below)));
+        }
+        if let Some(bookmark @ InboxKey { sequence, .. }) = &self.bookmark {
+            all.push(bookmark.statement(RECORD_BOOKMARK, &[*sequence]));
+            if *sequence > EXACT_BOOKMARKS && sequence % BOOKMARK_FORGET_INTERVAL == 0 {
+                all.extend(bookmark.forget(sequence - EXACT_BOOKMARKS));
+            }
         }
         all
+    }
+}
+
+impl InboxKey {
+    fn forget(&self, below: i64) -> [SqlStatement; 2] {
+        FORGET.map(|text| self.statement(text, &[below]))
+    }
+
+    /// A statement whose parameters are the stream and `numbers`.
+    fn statement(&self, text: &str, numbers: &[i64]) -> SqlStatement {
+        let numbers = numbers.iter().copied().map(SqlValue::Integer);
+        let stream = SqlValue::Text(self.stream.clone());
+        SqlStatement::change(text, [stream].into_iter().chain(numbers).collect())
     }
 }

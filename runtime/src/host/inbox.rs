@@ -52,9 +52,7 @@ impl InboxTransaction {
             return Err(SqlError::new(SqlErrorKind::Other, why));
         };
         let verdict = entry.verdict(&digits);
-        if matches!(verdict, InboxVerdict::New | InboxVerdict::Inherited) {
-            self.run_all(context, entry.record()).await?;
-        }
+        self.run_all(context, entry.record(&verdict)).await?;
         Ok(verdict)
     }
 

@@ -220,9 +220,7 @@ impl Run {
         if self.is(Mutant::RecordsNothing) {
             return InboxVerdict::New;
         }
-        if matches!(verdict, InboxVerdict::New | InboxVerdict::Inherited) {
-            entry.record().into_iter().for_each(|statement| _ = value(statement));
-        }
+        entry.record(&verdict).into_iter().for_each(|statement| _ = value(statement));
         verdict
     }
 

@@ -56,6 +56,7 @@ pub fn inbox_entry(
     let never_again = never_again.filter(|_| id.sequence.is_multiple_of(FORGET_INTERVAL));
     let asked = log.as_ref().and_then(|log| log.question.as_ref());
     let after = log.iter().flat_map(|log| log.after.iter());
+    let bookmark = log.as_ref().and_then(|log| log.bookmark);
     Ok(Some(InboxEntry {
         database: link.name.to_string(),
         key: asked.is_none().then(|| key(group, *id)),
@@ -63,6 +64,7 @@ pub fn inbox_entry(
         forget_below: never_again.map(as_floor).filter(|below| *below > 0),
         after: after.map(|earlier| key(asked.unwrap_or(group), earlier)).collect(),
         formerly: log.iter().flat_map(|log| &log.formerly).map(|former| key(former, *id)).collect(),
+        bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
         is_late,
     }))
 }

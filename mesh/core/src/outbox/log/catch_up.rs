@@ -12,6 +12,7 @@ use wattle_contracts::message::{DeliveryStop, Envelope, FromLog, Group, MessageI
 use wattle_contracts::wire::reasons::Reason;
 
 use super::jobs::{Job, Purpose};
+use super::position::{Bookmarks, is_bookmark};
 use super::store::{Changes, Progress, Row, RowKey, State};
 use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes};
 use crate::outbox::inbox_entry::inbox_name;
@@ -54,8 +55,8 @@ pub(super) struct CatchUp {
     unseen: Vec<MessageId>,
     /// The handled messages for the next question.
     candidates: Vec<(RowKey, Progress)>,
-    /// The last message that the inbox has.
-    present: Option<MessageId>,
+    /// The bookmark that the inbox records first. It vouches for all that the inbox is then found to have.
+    bookmark: Option<MessageId>,
     /// Number of messages that are sent again.
     reopened: usize,
     can_ask: bool,
@@ -135,9 +136,9 @@ impl CatchUp {
         Self {
             queue,
             lacking,
-            unseen: heads,
+            unseen: heads.into_iter().filter(|head| !is_bookmark(head)).collect(),
             candidates: Vec::new(),
-            present: None,
+            bookmark: None,
             reopened: 0,
             can_ask: true,
             is_asking: false,
@@ -175,16 +176,23 @@ impl CatchUp {
         &mut self,
         log: &Log,
         walked: bool,
+        bookmarks: &mut Bookmarks,
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) -> Option<bool> {
+        if self.can_ask && self.bookmark.is_none() {
+            self.bookmark = Some(bookmarks.next(&self.queue)?);
+            out.actions.push(log.question(&self.queue, std::iter::empty(), self.bookmark, cx)?);
+            self.is_asking = true;
+        }
+
         let is_due =
             self.candidates.len() >= QUESTION_SIZE || (walked && !self.has_asked_for_marks);
         if is_due && !self.is_asking {
             // The marks come last: a message that is not in the log by then has one.
             let marks = log.subscribers.get(&self.queue)?.position.marks().filter(|_| walked);
             let ids = self.candidates.iter().map(|(key, _)| key.id()).chain(marks);
-            out.actions.push(log.question(&self.queue, ids, cx)?);
+            out.actions.push(log.question(&self.queue, ids, None, cx)?);
             self.is_asking = true;
             self.has_asked_for_marks = walked;
         }
@@ -250,12 +258,14 @@ impl Log {
         &self,
         queue: &Group,
         ids: impl Iterator<Item = MessageId>,
+        bookmark: Option<MessageId>,
         cx: LogContext<'_>,
     ) -> Option<Action> {
         let log = FromLog {
             inbox: self.subscribers.get(queue)?.position.inbox.clone(),
             after: ids.collect(),
             question: Some(queue.clone()),
+            bookmark,
             ..FromLog::default()
         };
         question(self.id, self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
@@ -287,7 +297,7 @@ impl Outbox {
         for queue in due.map(|(queue, _)| queue.clone()).collect::<Vec<_>>() {
             let heads = log.subscribers.get(&queue).map_or(&[][..], |one| one.position.heads());
             let question =
-                log.question(&queue, heads.iter().copied(), cx).filter(|_| !heads.is_empty());
+                log.question(&queue, heads.iter().copied(), None, cx).filter(|_| !heads.is_empty());
             let Some(subscriber) = log.subscribers.get_mut(&queue) else { continue };
             subscriber.probe.is_wanted = false;
             subscriber.probe.is_busy = question.is_some();
@@ -342,7 +352,6 @@ impl Outbox {
         let mut candidates = std::mem::take(&mut catch_up.candidates).into_iter();
         for (id, has) in answers {
             match (candidates.next(), has) {
-                (Some(_), true) => catch_up.present = Some(id),
                 (Some(candidate), false) => {
                     catch_up
                         .lacking
@@ -350,7 +359,7 @@ impl Outbox {
                     catch_up.reopen(candidate, &mut log.changes);
                 }
                 (None, false) => catch_up.lacking.push(id),
-                (None, true) => {}
+                (_, true) => {}
             }
         }
     }
@@ -363,14 +372,14 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) {
-        let CatchUp { queue, lacking, unseen, present, reopened, .. } = done;
+        let CatchUp { queue, lacking, unseen, bookmark, reopened, .. } = done;
         // The newer messages must come after them.
         self.withdraw_waiting(log, &queue, |_| true, out);
 
         let subscriber = self.subscriber(log, &queue);
         subscriber.loading.leave_out(1);
         subscriber.loading.left_out += reopened;
-        let lost = subscriber.position.caught_up(&lacking, present, !unseen.is_empty(), cx.wall);
+        let lost = subscriber.position.caught_up(&lacking, bookmark, !unseen.is_empty(), cx.wall);
         out.lost.extend(lost.map(|lost| (queue, lost)));
         subscriber.has_new_position = true;
         // The inbox may have gone back again meanwhile.

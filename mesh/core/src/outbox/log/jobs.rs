@@ -229,7 +229,8 @@ impl Outbox {
             if let (Purpose::CatchUp(catch_up), Stage::Walking | Stage::Walked) =
                 (&mut job.purpose, job.stage)
             {
-                match catch_up.asks(log, job.stage == Stage::Walked, cx, out) {
+                let bookmarks = &mut self.logs.links.bookmarks;
+                match catch_up.asks(log, job.stage == Stage::Walked, bookmarks, cx, out) {
                     Some(false) => {}
                     Some(true) => {
                         log.jobs.push_front(job);

@@ -8,6 +8,7 @@ use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 
+use super::position::Bookmarks;
 use super::store::{Progress, RowKey, State};
 use super::{Log, LogContext, LogId, LogName, LogOutput, RESULT_DELAY, tables};
 use crate::outbox::{Action, Outbox, OutboxTime, QueueKey, Sending, SequenceMap, Settled};
@@ -28,6 +29,7 @@ pub(super) struct Links {
     detached: BTreeSet<(u64, Group)>,
     bodies: BTreeMap<u64, Vec<u8>>,
     cached: usize,
+    pub(super) bookmarks: Bookmarks,
 }
 
 /// The row of one message.
@@ -44,6 +46,8 @@ pub(super) struct Link {
     pub(super) is_first: bool,
     /// Whether only this run of this node can have sent it, and no bundle has carried it.
     pub(super) is_unsent: bool,
+    /// Whether this run has sent it.
+    pub(super) was_sent: bool,
     pub(super) details: Option<Box<LinkDetails>>,
 }
 
@@ -193,14 +197,23 @@ impl Outbox {
     }
 
     /// The log's part of the envelope for each message of `sending`.
-    pub(in crate::outbox) fn log_envelopes(&self, sending: &Sending) -> Vec<Option<FromLog>> {
+    pub(in crate::outbox) fn log_envelopes(&mut self, sending: &Sending) -> Vec<Option<FromLog>> {
         let mut previous = BTreeMap::new();
         let mut envelope = |sequence: &u64| {
-            let link = self.logs.links.get(*sequence)?;
+            let link = self.logs.links.links.get_mut(*sequence)?;
             let log = self.logs.open.get(&link.log)?;
             let position = &log.subscribers.get(&sending.group)?.position;
+
+            // Until the log knows the inbox, a receiver with one refuses. A copy may have left without an envelope.
+            let was_sent = link.was_sent;
+            link.was_sent |= position.inbox.is_some();
+            let is_new = link.is_unsent && !was_sent && !link.is_copied;
+            let needs_bookmark = !is_new && position.inbox.is_some();
+            let bookmark =
+                needs_bookmark.then(|| self.logs.links.bookmarks.next(&sending.group)).flatten();
+
             // The inbox can go back in time between two messages of a delivery.
-            let after = match previous.insert(link.log, link.key.id()) {
+            let after = match previous.insert(link.log, bookmark.unwrap_or(link.key.id())) {
                 Some(previous) if position.inbox.is_some() => [previous].into_iter().collect(),
                 _ => position.heads().iter().copied().collect(),
             };
@@ -212,6 +225,7 @@ impl Outbox {
                 is_first: link.is_first,
                 formerly: link.formerly().to_vec(),
                 site: link.details.as_ref().and_then(|details| details.site.clone()),
+                bookmark,
             })
         };
         sending.sequences.iter().map(&mut envelope).collect()

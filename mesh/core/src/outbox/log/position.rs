@@ -3,9 +3,16 @@
 //! The *heads* are acknowledged messages that no later one vouches for. Each delivery names them, and an inbox that lacks one
 //! refuses. So a message that is acknowledged vouches for the heads that it named, and takes their place. Since a restore takes
 //! back the newest changes first, an inbox that has all heads has every message that it has ever acknowledged.
+//!
+//! That holds only for a message that the inbox has recorded in this delivery. A duplicate is older than the heads that it
+//! names. So a message that the inbox may have already travels with a *bookmark*: a new id, which the inbox records in any
+//! case, and which becomes the head in the message's place.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::message::{FromLog, MessageId};
+use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::message::{FromLog, Group, MessageId};
 use wattle_contracts::trust::UnixMillis;
 
 /// Maximum number of marks. Every second one of the older half is forgotten.
@@ -13,6 +20,9 @@ const MAX_MARKS: usize = 32;
 
 /// Maximum number of gaps of one queue. Further ones extend the last.
 const MAX_GAPS: usize = 16;
+
+/// The beginning of the publisher of each bookmark. That of a message is a hash, so no app can choose it.
+const BOOKMARK: &[u8] = b"bookmark";
 
 /// Messages that an inbox has handled and then lost, and that their log no longer retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +47,35 @@ pub(super) struct Position {
     pub(super) lost: Vec<LostMessages>,
     /// Number of unclaimed messages that have given way.
     pub(super) given_up: u64,
+}
+
+/// Numbers the bookmarks of one run of a node. Those of one queue are consecutive, so that its inbox stores them as runs.
+#[derive(Debug, Default)]
+pub(super) struct Bookmarks {
+    publisher: Option<NodeId>,
+    last: BTreeMap<Group, u64>,
+}
+
+impl Bookmarks {
+    /// Names the run, unless it has a name. The node `me` never begins two runs with the same `sequence`.
+    pub(super) fn begin(&mut self, me: NodeId, sequence: u64) {
+        self.publisher.get_or_insert_with(|| {
+            let mut bytes = *Digest::of(format!("{me} {sequence}").as_bytes()).as_bytes();
+            bytes.iter_mut().zip(BOOKMARK).for_each(|(byte, fixed)| *byte = *fixed);
+            NodeId::from_bytes(bytes)
+        });
+    }
+
+    pub(super) fn next(&mut self, queue: &Group) -> Option<MessageId> {
+        let last = self.last.entry(queue.clone()).or_default();
+        *last += 1;
+        Some(MessageId { publisher: self.publisher?, sequence: *last })
+    }
+}
+
+/// Whether a head is a bookmark, and no message.
+pub(super) fn is_bookmark(head: &MessageId) -> bool {
+    head.publisher.as_bytes().starts_with(BOOKMARK)
 }
 
 impl Position {
@@ -64,6 +103,7 @@ impl Position {
             self.heads.clear();
             self.marks.clear();
         }
+        let id = sent.bookmark.unwrap_or(id);
         self.heads.retain(|head| *head != id && sent.after.iter().all(|named| named != *head));
         self.heads.push(id);
         true
@@ -78,12 +118,12 @@ impl Position {
         }
     }
 
-    /// Ends a catch-up, in which the inbox has had the message `present`, and has lacked the `lacking` heads and marks.
+    /// Ends a catch-up, at whose start the inbox has recorded `bookmark`, and has lacked the `lacking` heads and marks.
     /// If the log `is_missing` one of those heads, that was lost before `now`.
     pub(super) fn caught_up(
         &mut self,
         lacking: &[MessageId],
-        present: Option<MessageId>,
+        bookmark: Option<MessageId>,
         is_missing: bool,
         now: UnixMillis,
     ) -> Option<LostMessages> {
@@ -91,7 +131,7 @@ impl Position {
         let (lost, kept): (Vec<_>, Vec<_>) =
             self.marks.iter().partition(|(id, _)| lacking.contains(id));
         self.marks = kept;
-        let vouches = present.or(self.marks.last().map(|(id, _)| *id));
+        let vouches = bookmark.or(self.marks.last().map(|(id, _)| *id));
         self.heads.extend(vouches.filter(|id| !self.heads.contains(id)));
 
         let times = || lost.iter().map(|(_, seen)| *seen);

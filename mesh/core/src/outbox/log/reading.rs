@@ -678,14 +678,13 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) {
+        self.logs.links.bookmarks.begin(cx.routes.router().me, self.next);
+
         let mut uncopied = Vec::new();
-        log.backlog = (0, 0);
         for (queue, subscriber) in &mut log.subscribers {
             let loading = &mut subscriber.loading;
             let held = self.queues.get(&QueueKey::own(queue.clone()));
-            let (count, bytes) = held.map_or((0, 0), |held| (held.len(), held.bytes()));
-            let count = (count + loading.left_out) as u64;
-            log.backlog = (log.backlog.0.max(count), log.backlog.1.max(bytes));
+            let count = held.map_or(0, |held| held.len()) + loading.left_out;
 
             loading.needs_copies = (count > 0).then(|| needs_copies(queue, cx));
             if count > 0 && loading.has_uncopied && is_carried(queue, cx) {
@@ -747,6 +746,7 @@ fn link_of(
         is_copied: false,
         is_first: false,
         is_unsent: false,
+        was_sent: false,
         details: (details != LinkDetails::default()).then(|| Box::new(details)),
     }
 }
