@@ -151,13 +151,15 @@ impl CatchUp {
         Self { can_ask: false, has_asked_for_marks: true, ..Self::new(queue, lacking, heads) }
     }
 
-    pub(super) fn visit(&mut self, row: &Row, log: &mut Log) {
+    pub(super) fn visit(&mut self, row: &Row, log: &mut Log, cx: LogContext<'_>) {
         let Some(subscriber) = log.subscribers.get(&self.queue) else { return };
         self.unseen.retain(|head| *head != row.key.id());
         let handled = row.progress.get(&self.queue).filter(|progress| {
             progress.state == State::Handled && subscriber.position.is_of(&progress.note)
         });
-        match handled.map(|progress| (row.key.clone(), progress.clone())) {
+        // A message that is sent again has a full lifetime.
+        let since = log.clock(cx.time);
+        match handled.map(|progress| (row.key.clone(), Progress { since, ..progress.clone() })) {
             Some(candidate) if self.can_ask => self.candidates.push(candidate),
             Some(candidate) => self.reopen(candidate, &mut log.changes),
             None => {}

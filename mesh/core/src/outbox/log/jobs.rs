@@ -312,7 +312,7 @@ impl Outbox {
         let mut is_done = is_last;
         for mut row in rows {
             match &mut job.purpose {
-                Purpose::CatchUp(catch_up) => catch_up.visit(&row, log),
+                Purpose::CatchUp(catch_up) => catch_up.visit(&row, log, cx),
                 Purpose::Prune(pruning) => is_done |= !pruning.visit(&row, log),
                 Purpose::Reclaim => {
                     let takers = log.takers(&row, None, cx);
@@ -322,9 +322,6 @@ impl Outbox {
                     job.count += self.carry_out(log, order, &mut row, cx, out)
                 }
             }
-        }
-        if let Purpose::Prune(pruning) = &mut job.purpose {
-            pruning.end_page(log);
         }
 
         job.after = last;

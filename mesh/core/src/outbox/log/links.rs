@@ -243,11 +243,13 @@ impl Outbox {
             let sent = sending.envelopes.get(index).and_then(|envelope| envelope.log.as_ref());
             let inbox = sent.and_then(|sent| sent.inbox.clone()).unwrap_or_default();
             let Some((log, link)) = self.detach(*sequence, group) else { continue };
-            log.set(link, group, link.progress(State::Handled, 0, inbox));
+            let mut handled = link.progress(State::Handled, 0, inbox);
             if let Some((subscriber, sent)) = log.subscribers.get_mut(group).zip(sent) {
+                handled.since = subscriber.position.next_rank(link.since);
                 subscriber.has_new_position |=
                     subscriber.position.acknowledged(link.key.id(), sent);
             }
+            log.set(link, group, handled);
         }
 
         let (Some(stop), Some(sequence)) = (&reply.stopped, sending.sequences.get(handled)) else {

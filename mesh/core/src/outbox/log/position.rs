@@ -15,8 +15,8 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::message::{FromLog, Group, MessageId};
 use wattle_contracts::trust::UnixMillis;
 
-/// Maximum number of marks. Every second one of the older half is forgotten.
-const MAX_MARKS: usize = 32;
+/// Maximum number of marks. Each of the newer half stands for one message, and older ones for ever more.
+const MAX_MARKS: usize = 48;
 
 /// Maximum number of gaps of one queue. Further ones extend the last.
 const MAX_GAPS: usize = 16;
@@ -42,11 +42,22 @@ pub(super) struct Position {
     /// The inbox that has acknowledged the heads and the marks.
     recorded_in: Option<String>,
     heads: Vec<MessageId>,
-    /// Some of the handled messages that the log has deleted, among them the last, each with its time.
-    marks: Vec<(MessageId, UnixMillis)>,
+    /// The rank of the last acknowledgement.
+    rank: u64,
+    /// The handled messages that the log has deleted, by rank.
+    marks: Vec<Mark>,
     pub(super) lost: Vec<LostMessages>,
     /// Number of unclaimed messages that have given way.
     pub(super) given_up: u64,
+}
+
+/// Deleted messages that were acknowledged one after another. An inbox that has the last has them all.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Mark {
+    id: MessageId,
+    rank: u64,
+    /// The earliest and the latest time of publishing.
+    seen: (UnixMillis, UnixMillis),
 }
 
 /// Numbers the bookmarks of one run of a node. Those of one queue are consecutive, so that its inbox stores them as runs.
@@ -85,7 +96,7 @@ impl Position {
     }
 
     pub(super) fn marks(&self) -> impl Iterator<Item = MessageId> {
-        self.marks.iter().map(|(id, _)| *id)
+        self.marks.iter().map(|mark| mark.id)
     }
 
     /// Whether `inbox` is the one whose position this is.
@@ -109,12 +120,32 @@ impl Position {
         true
     }
 
-    /// Records the last of some handled messages that the log has deleted.
-    pub(super) fn pruned(&mut self, id: MessageId, seen: UnixMillis) {
-        self.marks.push((id, seen));
-        if self.marks.len() > MAX_MARKS {
-            let mut index = 0..;
-            self.marks.retain(|_| index.next().is_some_and(|at| at % 2 == 0 || at > MAX_MARKS / 2));
+    /// The rank of a message that has waited `since`, and is acknowledged now. Ranks have the order in which the inbox has
+    /// recorded its messages. That of the log differs, since a failing subject is overtaken.
+    pub(super) fn next_rank(&mut self, since: u64) -> u64 {
+        self.rank = self.rank.saturating_add(1).max(since);
+        self.rank
+    }
+
+    /// Records a handled message that the log has deleted.
+    pub(super) fn pruned(&mut self, id: MessageId, rank: u64, seen: UnixMillis) {
+        let at = self.marks.partition_point(|mark| mark.rank <= rank);
+        self.marks.insert(at, Mark { id, rank, seen: (seen, seen) });
+        if self.marks.len() <= MAX_MARKS {
+            return;
+        }
+
+        // The two that are merged cover the least for their age.
+        let rank_at = |at: usize| self.marks.get(at).map_or(0, |mark| mark.rank);
+        let share = |at: &usize| {
+            let span = rank_at(at + 1).saturating_sub(rank_at(at.saturating_sub(1)));
+            let age = rank_at(MAX_MARKS).saturating_sub(rank_at(at + 1));
+            (u128::from(span) << 32) / (u128::from(age) + 1)
+        };
+        let at = (0..MAX_MARKS / 2).min_by_key(share).unwrap_or(0);
+        let Mark { seen: (first, last), .. } = self.marks.remove(at);
+        if let Some(next) = self.marks.get_mut(at) {
+            next.seen = (next.seen.0.min(first), next.seen.1.max(last));
         }
     }
 
@@ -127,17 +158,20 @@ impl Position {
         is_missing: bool,
         now: UnixMillis,
     ) -> Option<LostMessages> {
+        // Deliveries overlap, so the marks beside a lacking one may stand for lost messages too.
+        let first_lost = self.marks.iter().position(|mark| lacking.contains(&mark.id));
+        let affected = first_lost.and_then(|at| self.marks.get(at.saturating_sub(1)..));
+        let times = || affected.into_iter().flatten().map(|mark| mark.seen);
+        let after = times().map(|(first, _)| UnixMillis(first.0.saturating_sub(1))).min();
+        let after = after.filter(|_| first_lost != Some(0));
+        let until = times().map(|(_, last)| last).max().or(is_missing.then_some(now));
+
         self.heads.retain(|head| !lacking.contains(head));
-        let (lost, kept): (Vec<_>, Vec<_>) =
-            self.marks.iter().partition(|(id, _)| lacking.contains(id));
-        self.marks = kept;
-        let vouches = bookmark.or(self.marks.last().map(|(id, _)| *id));
+        self.marks.retain(|mark| !lacking.contains(&mark.id));
+        let vouches = bookmark.or(self.marks.last().map(|mark| mark.id));
         self.heads.extend(vouches.filter(|id| !self.heads.contains(id)));
 
-        let times = || lost.iter().map(|(_, seen)| *seen);
-        let until = times().max().or(is_missing.then_some(now))?;
-        let first = times().min().unwrap_or(until);
-        let after = self.marks.iter().map(|(_, seen)| *seen).filter(|seen| *seen <= first).max();
+        let until = until?;
         let is_full = self.lost.len() >= MAX_GAPS;
         match self.lost.last_mut().filter(|_| is_full) {
             Some(last) => {

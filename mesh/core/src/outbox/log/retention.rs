@@ -1,11 +1,9 @@
 //! Deletes the retained messages that are too old or too many.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::{Group, MessageId};
-use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::message::Group;
 
 use super::jobs::{Job, Purpose};
 use super::store::{Class, ClassUsage, Row, State, Usage};
@@ -45,8 +43,6 @@ pub(super) struct Pruning {
     excess_messages: u64,
     excess_bytes: u64,
     is_over: bool,
-    /// The last deleted message of this page that each queue has handled.
-    marks: BTreeMap<Group, (MessageId, UnixMillis)>,
 }
 
 impl Usage {
@@ -80,20 +76,11 @@ impl Pruning {
                 subscriber.has_new_position = true;
             } else if progress.state == State::Handled && subscriber.position.is_of(&progress.note)
             {
-                self.marks.insert(queue.clone(), (row.key.id(), progress.seen));
-            }
-        }
-        true
-    }
-
-    /// Adds the marks to the positions, so that they are written with the deletions.
-    pub(super) fn end_page(&mut self, log: &mut Log) {
-        for (queue, (id, seen)) in std::mem::take(&mut self.marks) {
-            if let Some(subscriber) = log.subscribers.get_mut(&queue) {
-                subscriber.position.pruned(id, seen);
+                subscriber.position.pruned(row.key.id(), progress.since, progress.seen);
                 subscriber.has_new_position = true;
             }
         }
+        true
     }
 }
 
@@ -146,7 +133,6 @@ impl Outbox {
             excess_messages: excess(usage.messages, bounds.messages),
             excess_bytes: excess(usage.bytes, bounds.bytes),
             is_over: false,
-            marks: BTreeMap::new(),
         })));
     }
 

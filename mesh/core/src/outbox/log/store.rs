@@ -127,7 +127,7 @@ pub(super) struct Progress {
     pub(super) attempts: u32,
     /// Depends on the state.
     pub(super) note: String,
-    /// The time from which `keep` counts, by the log's clock.
+    /// The time from which `keep` counts, by the log's clock. Once the message is handled, its rank among the acknowledged ones.
     pub(super) since: u64,
     /// The time at which the log first saw the message. It is only shown, and selects messages for a replay.
     pub(super) seen: UnixMillis,
