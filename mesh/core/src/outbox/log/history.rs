@@ -30,6 +30,9 @@ struct Entry {
     until: Option<u64>,
     /// Its previous `since` and `until`, if it has come back.
     before: Option<(u64, u64)>,
+    /// Whether an operator has ended the wait for it. It still succeeds earlier groups.
+    #[serde(default)]
+    is_given_up: bool,
 }
 
 impl Entry {
@@ -57,6 +60,7 @@ impl History {
                     entry.before = Some((entry.since, until));
                     entry.since = self.generation;
                     entry.until = None;
+                    entry.is_given_up = false;
                 }
                 _ => {}
             }
@@ -67,6 +71,7 @@ impl History {
             since: self.generation,
             until: None,
             before: None,
+            is_given_up: false,
         }));
 
         self.entries.sort_by_key(|entry| entry.until.unwrap_or(u64::MAX));
@@ -75,16 +80,27 @@ impl History {
         true
     }
 
-    /// Forgets the former subscriptions of `group`, so that no new message waits for it. Returns whether it had any.
-    pub(super) fn forget(&mut self, group: &Group) -> bool {
-        let count = self.entries.len();
-        self.entries.retain(|entry| entry.until.is_none() || entry.group != *group);
-        self.entries.len() < count
+    /// Lets no new message wait for the former subscriptions of `group`. Returns whether any did.
+    pub(super) fn give_up(&mut self, group: &Group) -> bool {
+        let mut is_changed = false;
+        for entry in self.entries.iter_mut().filter(|it| it.until.is_some() && it.group == *group) {
+            is_changed |= !std::mem::replace(&mut entry.is_given_up, true);
+        }
+        is_changed
+    }
+
+    /// The groups that `group` succeeds for `subject`.
+    pub(super) fn predecessors(&self, group: &Group, subject: &Subject) -> BTreeSet<&Group> {
+        let ended = self.entries.iter().take_while(|entry| entry.until.is_some());
+        let mut groups: BTreeSet<&Group> =
+            ended.filter(|entry| entry.pattern.matches(subject)).map(|it| &it.group).collect();
+        groups.retain(|former| self.succeeds(group, former, subject));
+        groups
     }
 
     /// The groups that have stopped taking `subject`, and have no successor.
     pub(super) fn bereft(&self, subject: &Subject) -> BTreeSet<&Group> {
-        let ended = self.entries.iter().filter(|entry| entry.until.is_some());
+        let ended = self.entries.iter().filter(|it| it.until.is_some() && !it.is_given_up);
         let ended = ended.filter(|entry| entry.pattern.matches(subject));
         let mut groups: BTreeSet<&Group> = ended.map(|entry| &entry.group).collect();
         groups.retain(|group| {
@@ -131,6 +147,16 @@ mod tests {
             assert!(!history.update(all.iter().map(|(group, it)| (group, it)).collect()));
         }
         history
+    }
+
+    #[test]
+    fn giving_up_a_group_does_not_revive_its_predecessor() {
+        let subject = "sales.north".parse().unwrap();
+        let [a, b] = ["a", "b"].map(|name| name.parse::<Group>().unwrap());
+        let mut history = history(&["a:sales.>", "b:sales.>", ""]);
+        assert!(history.give_up(&b) && !history.give_up(&b));
+        assert!(history.bereft(&subject).is_empty());
+        assert_eq!(Vec::from_iter(history.predecessors(&b, &subject)), [&a]);
     }
 
     #[test]

@@ -292,7 +292,7 @@ impl Outbox {
             Purpose::Order(_, Order::Drop(group) | Order::Move { from: group, .. })
                 if group.site.is_none() || lacks_subscription(group) =>
             {
-                log.has_new_history |= log.history.forget(&group.declared());
+                log.has_new_history |= log.history.give_up(&group.declared());
             }
             _ => {}
         }

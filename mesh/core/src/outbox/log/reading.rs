@@ -214,6 +214,21 @@ impl Log {
         self.changes.set(&row.key, queue.clone(), progress);
     }
 
+    /// The groups that may have handled `row` in the place of `queue`. Its progress does not name them all: the results of a
+    /// former group may never have been written.
+    fn stand_ins(&self, row: &Row, subject: &Subject, queue: &Group) -> Vec<Group> {
+        let mut groups = row.progress.get(queue).map(formerly).unwrap_or_default();
+        for former in self.history.predecessors(&queue.declared(), subject) {
+            let former = Group { site: queue.site.clone(), ..former.clone() };
+            // If it has a result of its own, the message goes to both on purpose.
+            if !row.progress.contains_key(&former) && !groups.contains(&former) {
+                groups.push(former);
+            }
+        }
+        groups.retain(|group| !lacks_subscription(group));
+        groups
+    }
+
     /// Hands a message that waits in `from` to the queues `to`.
     pub(super) fn hand_over(
         &mut self,
@@ -224,8 +239,9 @@ impl Log {
     ) {
         let Some(before) = row.progress.get(from).cloned() else { return };
         let mut formerly = formerly(&before);
-        if !lacks_subscription(from) {
-            formerly.push(from.clone());
+        let former = if lacks_subscription(from) { from.declared() } else { from.clone() };
+        if !formerly.contains(&former) {
+            formerly.push(former);
         }
         for queue in to {
             if !row.progress.contains_key(queue) {
@@ -387,15 +403,15 @@ impl Outbox {
 
         let is_new = row.progress.is_empty();
         let was_copied = self.link_copies(log, &mut row, &checked, cx, out);
+        // The successor of a copy's group gets the message before it can be taken to have handled it.
+        self.reroute(log, &mut row, &checked, cx, out);
         if is_new {
             let routed = self.route(log, &mut row, &checked, was_copied, cx);
             routed.map_err(|why| SkippedRow::Site(position, why))?;
-        } else {
-            self.reroute(log, &mut row, &checked, cx, out);
         }
 
         let is_unsent = is_new && log.reading.has_caught_up && position > log.reading.cursor;
-        let sorted = self.sort_queues(log, &row, &checked, is_recorded, cx);
+        let sorted = self.sort_queues(log, &row, &checked, (is_recorded, is_unsent), cx);
         out.published +=
             u64::from(is_new && !was_copied && sorted.keys().all(|kind| !kind.is_copied));
         for (kind, queues) in sorted {
@@ -490,7 +506,7 @@ impl Outbox {
         log: &mut Log,
         row: &Row,
         checked: &Checked,
-        is_recorded: bool,
+        (is_recorded, is_unsent): (bool, bool),
         cx: LogContext<'_>,
     ) -> BTreeMap<Kind, Vec<Group>> {
         let limit = checked.from.through.as_ref().and_then(|through| through.limits.max_messages);
@@ -542,7 +558,11 @@ impl Outbox {
             let kind = Kind {
                 is_copied,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
-                formerly: formerly(progress),
+                formerly: if is_unsent {
+                    Vec::new()
+                } else {
+                    log.stand_ins(row, &checked.subject, queue)
+                },
                 since: if copies_all { 0 } else { progress.since },
             };
             sorted.entry(kind).or_default().push(queue.clone());
