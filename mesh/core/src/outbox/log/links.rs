@@ -308,6 +308,8 @@ impl Outbox {
     pub(in crate::outbox) fn log_unparked(&mut self, sequence: u64, group: &Group) {
         let Some((log, link)) = self.linked(sequence, group) else { return };
         log.set(link, group, link.waiting(0));
+        // Its group may no longer subscribe to it.
+        log.reading.read_again_after(0);
         if let Some(subscriber) = log.subscribers.get_mut(group).filter(|_| !link.is_copied) {
             subscriber.loading.has_uncopied = true;
             log.needs_review = true;

@@ -462,7 +462,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Moves a row that has lost a subscriber to that group, if it has returned, or else to its successors.
+    /// Moves a row that has lost a subscriber to that group, if it has returned, or else to its successors, or else aside.
     fn reroute(
         &mut self,
         log: &mut Log,
@@ -492,6 +492,16 @@ impl Outbox {
             } else if !lacks_subscription(&queue) {
                 // Its nodes still run a version that subscribes.
                 continue;
+            }
+
+            // Deliveries that are refused for good would use up the queue's window and memory, and so stop its other subjects.
+            let aside = bereft_queue(&group);
+            let is_parked = row.progress.get(&queue).is_some_and(|it| it.state == State::Parked);
+            let is_refused = subscriptions.component(&group).is_some()
+                && cx.routes.router().is_uniform(&group.app)
+                && !is_carried(&queue, cx);
+            if to.is_empty() && is_refused && !is_parked && !lacks_subscription(&queue) {
+                to.push(&aside);
             }
             if !to.is_empty() {
                 self.withdraw_row(log, &row.key, &queue, out);
