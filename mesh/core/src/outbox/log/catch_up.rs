@@ -57,8 +57,6 @@ pub(super) struct CatchUp {
     candidates: Vec<(RowKey, Progress)>,
     /// The bookmark that the inbox records first. It vouches for all that the inbox is then found to have.
     bookmark: Option<MessageId>,
-    /// Number of messages that are sent again.
-    reopened: usize,
     can_ask: bool,
     is_asking: bool,
     has_asked_for_marks: bool,
@@ -139,7 +137,6 @@ impl CatchUp {
             unseen: heads.into_iter().filter(|head| !is_bookmark(head)).collect(),
             candidates: Vec::new(),
             bookmark: None,
-            reopened: 0,
             can_ask: true,
             is_asking: false,
             has_asked_for_marks: false,
@@ -166,8 +163,7 @@ impl CatchUp {
         }
     }
 
-    fn reopen(&mut self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
-        self.reopened += 1;
+    fn reopen(&self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
         let again = Progress { state: State::Again, note: String::new(), ..handled };
         changes.set(&key, self.queue.clone(), Some(again));
     }
@@ -374,19 +370,19 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) {
-        let CatchUp { queue, lacking, unseen, bookmark, reopened, .. } = done;
+        let CatchUp { queue, lacking, unseen, bookmark, .. } = done;
         // The newer messages must come after them.
         self.withdraw_waiting(log, &queue, |_| true, out);
 
         let subscriber = self.subscriber(log, &queue);
         subscriber.loading.leave_out(1);
-        subscriber.loading.left_out += reopened;
         let lost = subscriber.position.caught_up(&lacking, bookmark, !unseen.is_empty(), cx.wall);
         out.lost.extend(lost.map(|lost| (queue, lost)));
         subscriber.has_new_position = true;
         // The inbox may have gone back again meanwhile.
         subscriber.probe.request();
         subscriber.probe.end(cx.now);
+        log.reading.read_again_after(0);
         log.write_within(RESULT_DELAY);
     }
 }

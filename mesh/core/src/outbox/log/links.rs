@@ -321,6 +321,7 @@ impl Outbox {
         let Some((log, link)) = self.linked(sequence, group) else { return };
         if let Some(subscriber) = log.subscribers.get_mut(group) {
             subscriber.loading.leave_out(link.key.position);
+            subscriber.loading.left_out += 1;
         }
     }
 
@@ -417,7 +418,7 @@ impl Outbox {
 
         if let Some((subscriber, first)) = log.subscribers.get_mut(queue).zip(first) {
             subscriber.loading.leave_out(first);
-            subscriber.loading.left_out += sequences.len();
+            log.reading.read_again_after(0);
         }
         sequences.into_iter().for_each(|sequence| self.withdraw(sequence, queue, out));
     }

@@ -66,6 +66,8 @@ pub enum SkippedRow {
 pub(super) struct Reading {
     /// The position of the last row that was read.
     pub(super) cursor: i64,
+    /// The position up to which the rows that are left out are counted.
+    counted: i64,
     /// Whether there may be rows after the cursor.
     pub(super) has_news: bool,
     /// Whether the rows after the cursor have committed since this node began to serve.
@@ -306,6 +308,11 @@ impl Outbox {
         let mut first = wanted;
         for (queue, subscriber) in &mut log.subscribers {
             let loading = &mut subscriber.loading;
+            // Rows may have changed their queues without having been in memory, so they are counted anew.
+            if wanted == Some(0) {
+                loading.left_out = 0;
+                log.reading.counted = 0;
+            }
             let has_room =
                 || loading.needs_copies == Some(true) || self.has_room(queue, loading, 2);
             if let Some(resume) = loading.resume
@@ -370,6 +377,7 @@ impl Outbox {
         let is_second = log.reading.again.is_some();
         // A second reading that reaches the end has seen the last row, which is lower after a restore.
         log.reading.cursor = if is_second && is_last { last } else { log.reading.cursor.max(last) };
+        log.reading.counted = log.reading.counted.max(last);
         log.reading.has_caught_up |= is_last;
         log.reading.has_news |= !is_last;
         let mut loadings = log.subscribers.values_mut().map(|subscriber| &mut subscriber.loading);
@@ -522,7 +530,7 @@ impl Outbox {
         let limit = checked.from.through.as_ref().and_then(|through| through.limits.max_messages);
         let limit = limit.map_or(self.config.max_messages, |most| most as usize);
         let position = row.key.position;
-        let is_counted = position <= log.reading.cursor;
+        let is_counted = position <= log.reading.counted;
 
         let (mut taking, mut is_whole) = (Vec::new(), true);
         for (queue, progress) in row.progress.iter().filter(|(_, one)| one.state.is_open()) {
@@ -609,7 +617,7 @@ impl Outbox {
             Some(self.accept(taken, account, subject, row.body.len(), groups))
         };
 
-        let is_counted = row.key.position <= log.reading.cursor;
+        let is_counted = row.key.position <= log.reading.counted;
         for queue in &queues {
             let loading = &mut self.subscriber(log, queue).loading;
             if sequence.is_none() {
