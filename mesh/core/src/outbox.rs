@@ -468,9 +468,12 @@ impl Outbox {
     /// Reports that an [`Action::Settle`] has reached the disk.
     pub fn settled(&mut self, group: &Group, sequence: u64, how: Settled) {
         self.log_settled(sequence, group, &how);
+        let is_parked = matches!(how, Settled::Parked(_));
+        if is_parked && self.is_withdrawn(sequence, group) {
+            return;
+        }
         let key = self.carried.key(group, sequence);
         let Some(queue) = self.queues.get_mut(&key) else { return };
-        let is_parked = matches!(how, Settled::Parked(_));
         // A long queue expires in batches, and the next one need not wait.
         if how == Settled::Expired {
             self.next_check = Time::ZERO;

@@ -336,6 +336,11 @@ impl Outbox {
         }
     }
 
+    /// Whether the log has taken a message out of `group`, or has its last result there.
+    pub(in crate::outbox) fn is_withdrawn(&self, sequence: u64, group: &Group) -> bool {
+        self.logs.links.is_detached(sequence, group)
+    }
+
     /// Whether a message exists only as a row, so that no bundle can carry it.
     pub(in crate::outbox) fn is_uncopied(&self, sequence: u64) -> bool {
         self.logs.links.get(sequence).is_some_and(|link| !link.is_copied)
@@ -426,8 +431,14 @@ impl Outbox {
     pub(super) fn withdraw(&mut self, sequence: u64, group: &Group, out: &mut LogOutput) {
         let key = QueueKey::own(group.clone());
         if let Some(queue) = self.queues.get_mut(&key).filter(|queue| queue.holds(sequence)) {
-            self.logs.links.detached.insert((sequence, group.clone()));
+            let is_new = self.logs.links.detached.insert((sequence, group.clone()));
+            let count = out.actions.len();
             queue.settle_any(group, sequence, Settled::Handled, &mut out.actions);
+            // It may be on its way to being parked, which would keep it.
+            if is_new && out.actions.len() == count {
+                let (group, how) = (group.clone(), Settled::Handled);
+                out.actions.push(Action::Settle { group, sequence, how });
+            }
             self.changed.insert(key);
         }
     }
