@@ -80,11 +80,18 @@ impl History {
         true
     }
 
-    /// Lets no new message wait for the former subscriptions of `group`. Returns whether any did.
-    pub(super) fn give_up(&mut self, group: &Group) -> bool {
+    /// Lets no new message wait for the former subscriptions of `group`. With an `heir`, only for those whose subjects that
+    /// one takes. Returns whether any did.
+    pub(super) fn give_up(&mut self, group: &Group, heir: Option<&Group>) -> bool {
+        let current =
+            self.entries.iter().filter(|it| it.until.is_none() && Some(&it.group) == heir);
+        let taken: Vec<SubjectPattern> = current.map(|entry| entry.pattern.clone()).collect();
+
         let mut is_changed = false;
         for entry in self.entries.iter_mut().filter(|it| it.until.is_some() && it.group == *group) {
-            is_changed |= !std::mem::replace(&mut entry.is_given_up, true);
+            if heir.is_none() || entry.pattern.is_covered_by(&taken) {
+                is_changed |= !std::mem::replace(&mut entry.is_given_up, true);
+            }
         }
         is_changed
     }
@@ -150,11 +157,20 @@ mod tests {
     }
 
     #[test]
+    fn a_move_ends_the_wait_only_for_the_subjects_that_the_other_group_takes() {
+        let [a, b] = ["a", "b"].map(|name| name.parse::<Group>().unwrap());
+        let mut history = history(&["a:sales.> a:stock b:stock", "b:stock"]);
+        assert!(history.give_up(&a, Some(&b)));
+        assert!(history.bereft(&"stock".parse().unwrap()).is_empty());
+        assert_eq!(Vec::from_iter(history.bereft(&"sales.north".parse().unwrap())), [&a]);
+    }
+
+    #[test]
     fn giving_up_a_group_does_not_revive_its_predecessor() {
         let subject = "sales.north".parse().unwrap();
         let [a, b] = ["a", "b"].map(|name| name.parse::<Group>().unwrap());
         let mut history = history(&["a:sales.>", "b:sales.>", ""]);
-        assert!(history.give_up(&b) && !history.give_up(&b));
+        assert!(history.give_up(&b, None) && !history.give_up(&b, None));
         assert!(history.bereft(&subject).is_empty());
         assert_eq!(Vec::from_iter(history.predecessors(&b, &subject)), [&a]);
     }

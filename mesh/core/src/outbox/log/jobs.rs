@@ -289,10 +289,11 @@ impl Outbox {
                     job.count += count;
                 }
             }
-            Purpose::Order(_, Order::Drop(group) | Order::Move { from: group, .. })
-                if group.site.is_none() || lacks_subscription(group) =>
-            {
-                log.has_new_history |= log.history.give_up(&group.declared());
+            Purpose::Order(_, Order::Drop(group)) if is_for_all_sites(group) => {
+                log.has_new_history |= log.history.give_up(&group.declared(), None);
+            }
+            Purpose::Order(_, Order::Move { from, to }) if is_for_all_sites(from) => {
+                log.has_new_history |= log.history.give_up(&from.declared(), Some(&to.declared()));
             }
             _ => {}
         }
@@ -411,6 +412,10 @@ impl Outbox {
             Purpose::Reclaim => {}
         }
     }
+}
+
+fn is_for_all_sites(group: &Group) -> bool {
+    group.site.is_none() || lacks_subscription(group)
 }
 
 /// Whether `later` may get a message that waits in `queue`. One for a site stays with that site.
