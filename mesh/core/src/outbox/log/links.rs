@@ -243,6 +243,15 @@ impl Outbox {
             let sent = sending.envelopes.get(index).and_then(|envelope| envelope.log.as_ref());
             let inbox = sent.and_then(|sent| sent.inbox.clone()).unwrap_or_default();
             let Some((log, link)) = self.detach(*sequence, group) else { continue };
+            // A copy has left before its row was read. The inbox is to acknowledge it again, so that it has a head.
+            let is_unrecorded = sent.is_none() && !sending.envelopes.is_empty();
+            let subscriber = log.subscribers.get_mut(group).filter(|_| is_unrecorded);
+            if let Some(subscriber) = subscriber.filter(|it| it.position.inbox.is_some()) {
+                subscriber.loading.leave_out(link.key.position);
+                subscriber.loading.left_out += 1;
+                continue;
+            }
+
             let mut handled = link.progress(State::Handled, 0, inbox);
             if let Some((subscriber, sent)) = log.subscribers.get_mut(group).zip(sent) {
                 handled.since = subscriber.position.next_rank(link.since);

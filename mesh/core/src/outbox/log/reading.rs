@@ -451,9 +451,13 @@ impl Outbox {
             queues.extend(bereft);
         }
 
-        let state = if was_copied { State::Handled } else { State::Waiting };
         for queue in queues {
             if !row.progress.contains_key(&queue) {
+                // An inbox skips the message, and only its acknowledgement lets the log notice a restore.
+                let has_inbox =
+                    log.subscribers.get(&queue).is_some_and(|it| it.position.inbox.is_some());
+                let is_handled = was_copied && !has_inbox;
+                let state = if is_handled { State::Handled } else { State::Waiting };
                 log.record(row, &queue, Some(log.progress(state, row, cx)));
             }
         }
