@@ -779,10 +779,14 @@ fn link_of(
         site: site.and_then(|site| site.value().parse().ok()),
         formerly: Vec::new(),
     };
+    // An inbox of 0.3 takes all below the floor for handled, also after its upgrade. A retained message may yet go to it.
+    let retained_from = log.usage.lowest.get(&row.key.id().publisher).copied().unwrap_or(0);
+    let floor =
+        if cx.routes.all_read_envelopes() { row.floor } else { row.floor.min(retained_from) };
     Link {
         log: log.id,
         key: row.key.clone(),
-        floor: row.floor,
+        floor,
         since: progress.since,
         seen: progress.seen,
         is_copied: false,
