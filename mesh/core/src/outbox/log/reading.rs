@@ -697,14 +697,15 @@ impl Outbox {
 
             for (queue, parked) in self.holders_of(sequence) {
                 self.subscriber(log, &queue);
-                let known = row.progress.get(&queue).map(|progress| progress.state.is_open());
-                if is_new {
+                let known = row.progress.get(&queue).map(|progress| progress.state);
+                let waits = matches!(known, Some(State::Waiting | State::Again));
+                if is_new || (waits && parked.is_some()) {
                     let progress = match parked {
                         Some(note) => Progress { state: State::Parked, note, ..waiting.clone() },
                         None => waiting.clone(),
                     };
                     log.record(row, &queue, Some(progress));
-                } else if known != Some(true) {
+                } else if !known.is_some_and(State::is_open) {
                     // Another leader has settled it meanwhile, or handed it over.
                     self.withdraw(sequence, &queue, out);
                 }
