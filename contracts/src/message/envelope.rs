@@ -33,7 +33,7 @@ pub struct FromLog {
     pub retained_from: u64,
     /// Whether a receiver without an inbox can recognize the message by its id. It can't if the message is sent again on purpose.
     pub is_first: bool,
-    /// The groups for which the message has waited before. One of them may have handled it.
+    /// The groups for which the message has waited before. One of them may have handled it, or those of a question.
     pub formerly: Vec<Group>,
     /// The cell in which it was published, unless that is the sender's.
     pub site: Option<CellName>,

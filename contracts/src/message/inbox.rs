@@ -87,7 +87,7 @@ pub struct InboxEntry {
     pub forget_below: Option<i64>,
     /// The messages that the inbox must have, or it has gone back in time.
     pub after: Vec<InboxKey>,
-    /// The same message under the groups for which it has waited before.
+    /// The same message under the groups for which it has waited before. Without a message, all of `after` under each.
     pub formerly: Vec<InboxKey>,
     /// See [`FromLog::bookmark`](super::FromLog::bookmark).
     pub bookmark: Option<InboxKey>,
@@ -130,8 +130,15 @@ impl InboxEntry {
     /// Reads the result of [`Self::look_up`].
     pub fn verdict(&self, digits: &str) -> InboxVerdict {
         let (after, own) = digits.split_at_checked(self.after.len()).unwrap_or((digits, ""));
+        let mut after = after.to_owned();
+        if self.key.is_none() {
+            let is_inherited = |at| own.bytes().skip(at).step_by(after.len()).any(|it| it == b'1');
+            let digit = |(at, digit)| if is_inherited(at) { '1' } else { digit };
+            after = after.chars().enumerate().map(digit).collect();
+        }
+
         if after.contains('0') {
-            InboxVerdict::Behind(after.into())
+            InboxVerdict::Behind(after)
         } else if self.key.is_none() || own.starts_with('1') {
             InboxVerdict::Recorded
         } else if own.contains('1') {

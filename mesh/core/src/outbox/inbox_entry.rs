@@ -55,15 +55,17 @@ pub fn inbox_entry(
     let never_again = log.as_ref().map(|log| log.retained_from).or((!is_row).then_some(*floor));
     let never_again = never_again.filter(|_| id.sequence.is_multiple_of(FORGET_INTERVAL));
     let asked = log.as_ref().and_then(|log| log.question.as_ref());
-    let after = log.iter().flat_map(|log| log.after.iter());
+    let after: Vec<MessageId> = log.iter().flat_map(|log| log.after.iter()).collect();
+    let named = if asked.is_some() { after.as_slice() } else { std::slice::from_ref(id) };
+    let formerly = log.iter().flat_map(|log| &log.formerly);
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
     Ok(Some(InboxEntry {
         database: link.name.to_string(),
         key: asked.is_none().then(|| key(group, *id)),
         floor: as_floor(*floor),
         forget_below: never_again.map(as_floor).filter(|below| *below > 0),
-        after: after.map(|earlier| key(asked.unwrap_or(group), earlier)).collect(),
-        formerly: log.iter().flat_map(|log| &log.formerly).map(|former| key(former, *id)).collect(),
+        after: after.iter().map(|earlier| key(asked.unwrap_or(group), *earlier)).collect(),
+        formerly: formerly.flat_map(|former| named.iter().map(|id| key(former, *id))).collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
         is_late,
     }))

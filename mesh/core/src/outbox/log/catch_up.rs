@@ -178,23 +178,32 @@ impl CatchUp {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) -> Option<bool> {
-        if self.can_ask && self.bookmark.is_none() {
-            self.bookmark = Some(bookmarks.next(&self.queue)?);
-            out.actions.push(log.question(&self.queue, std::iter::empty(), self.bookmark, cx)?);
-            self.is_asking = true;
+        if self.is_asking {
+            return Some(true);
         }
 
-        let is_due =
-            self.candidates.len() >= QUESTION_SIZE || (walked && !self.has_asked_for_marks);
-        if is_due && !self.is_asking {
-            // The marks come last: a message that is not in the log by then has one.
-            let marks = log.subscribers.get(&self.queue)?.position.marks().filter(|_| walked);
-            let ids = self.candidates.iter().map(|(key, _)| key.id()).chain(marks);
-            out.actions.push(log.question(&self.queue, ids, None, cx)?);
-            self.is_asking = true;
-            self.has_asked_for_marks = walked;
-        }
-        Some(self.is_asking)
+        let least = if walked { 1 } else { QUESTION_SIZE };
+        let about = if self.can_ask && self.bookmark.is_none() {
+            self.bookmark = Some(bookmarks.next(&self.queue)?);
+            FromLog { bookmark: self.bookmark, ..FromLog::default() }
+        } else if self.candidates.len() >= least {
+            let after = self.candidates.iter().map(|(key, _)| key.id()).collect();
+            FromLog { after, ..FromLog::default() }
+        } else if walked && !self.has_asked_for_marks {
+            // The marks come last: a message that is not in the log by then has one. It is not lost if the inbox still has
+            // it under a former name of the group.
+            self.has_asked_for_marks = true;
+            let after = log.subscribers.get(&self.queue)?.position.marks().collect();
+            let others = log.history.never_beside(&self.queue.declared()).into_iter();
+            let formerly = others.map(|it| Group { site: self.queue.site.clone(), ..it.clone() });
+            FromLog { after, formerly: formerly.collect(), ..FromLog::default() }
+        } else {
+            return Some(false);
+        };
+
+        out.actions.push(log.question(&self.queue, about, cx)?);
+        self.is_asking = true;
+        Some(true)
     }
 }
 
@@ -251,21 +260,10 @@ impl Log {
         sharing.map(|(other, _)| other).find(|other| is_declared(other))
     }
 
-    /// Asks which of `ids` the inbox of `queue` lacks, if a node can be asked.
-    fn question(
-        &self,
-        queue: &Group,
-        ids: impl Iterator<Item = MessageId>,
-        bookmark: Option<MessageId>,
-        cx: LogContext<'_>,
-    ) -> Option<Action> {
-        let log = FromLog {
-            inbox: self.subscribers.get(queue)?.position.inbox.clone(),
-            after: ids.collect(),
-            question: Some(queue.clone()),
-            bookmark,
-            ..FromLog::default()
-        };
+    /// Asks the inbox of `queue` which messages it lacks, if a node can be asked.
+    fn question(&self, queue: &Group, about: FromLog, cx: LogContext<'_>) -> Option<Action> {
+        let inbox = self.subscribers.get(queue)?.position.inbox.clone();
+        let log = FromLog { inbox, question: Some(queue.clone()), ..about };
         question(self.id, self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
     }
 
@@ -294,8 +292,8 @@ impl Outbox {
             .filter(|(_, one)| one.probe.due().is_some_and(|at| at <= cx.now));
         for queue in due.map(|(queue, _)| queue.clone()).collect::<Vec<_>>() {
             let heads = log.subscribers.get(&queue).map_or(&[][..], |one| one.position.heads());
-            let question =
-                log.question(&queue, heads.iter().copied(), None, cx).filter(|_| !heads.is_empty());
+            let about = FromLog { after: heads.iter().copied().collect(), ..FromLog::default() };
+            let question = log.question(&queue, about, cx).filter(|_| !heads.is_empty());
             let Some(subscriber) = log.subscribers.get_mut(&queue) else { continue };
             subscriber.probe.is_wanted = false;
             subscriber.probe.is_busy = question.is_some();

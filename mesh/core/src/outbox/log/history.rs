@@ -96,6 +96,19 @@ impl History {
         is_changed
     }
 
+    /// The groups that have never subscribed beside `group`, such as its other names.
+    pub(super) fn never_beside(&self, group: &Group) -> BTreeSet<&Group> {
+        let own = || self.entries.iter().filter(|entry| entry.group == *group);
+        let began_during = |one: &Entry, other: &Entry| {
+            other.was_current(one.since) || one.before.is_some_and(|(at, _)| other.was_current(at))
+        };
+        let is_beside =
+            |one: &&Entry| own().any(|it| began_during(one, it) || began_during(it, one));
+        let beside: BTreeSet<&Group> =
+            self.entries.iter().filter(is_beside).map(|it| &it.group).collect();
+        self.entries.iter().map(|entry| &entry.group).filter(|it| !beside.contains(it)).collect()
+    }
+
     /// The groups that `group` succeeds for `subject`.
     pub(super) fn predecessors(&self, group: &Group, subject: &Subject) -> BTreeSet<&Group> {
         let ended = self.entries.iter().take_while(|entry| entry.until.is_some());
