@@ -730,7 +730,8 @@ impl Outbox {
             let count = held.map_or(0, |held| held.len()) + loading.left_out;
 
             loading.needs_copies = (count > 0).then(|| needs_copies(queue, cx));
-            if count > 0 && loading.has_uncopied && is_carried(queue, cx) {
+            // After a restart, later copies would leave before the rows without one are read.
+            if loading.has_uncopied && loading.needs_copies == Some(true) {
                 loading.has_uncopied = false;
                 uncopied.push(queue.clone());
             }
