@@ -257,7 +257,10 @@ impl Log {
         }
         let inbox = &self.subscribers.get(queue)?.position.inbox;
         let sharing = self.subscribers.iter().filter(|(_, other)| other.position.inbox == *inbox);
-        sharing.map(|(other, _)| other).find(|other| is_declared(other))
+        // A renamed group names its inbox only with its first message, which may be far off.
+        let renamed = self.history.never_beside(queue).into_iter();
+        let renamed = renamed.filter(|other| other.app == queue.app && queue.site.is_none());
+        sharing.map(|(other, _)| other).chain(renamed).find(|other| is_declared(other))
     }
 
     /// Asks the inbox of `queue` which messages it lacks, if a node can be asked.
