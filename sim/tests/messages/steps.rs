@@ -223,7 +223,8 @@ impl Run {
         let knows_name = !self.plan.was_renamed && self.log_knows(Reader::Office, 1);
         for message in self.messages.iter_mut().filter(|message| !message.is_pruned) {
             let fate = &mut message.fates[Reader::Office as usize];
-            fate.is_forgotten |= !knows_name && (fate.state.is_none() || fate.is_open());
+            let may_come_again = fate.state.is_none() || fate.is_open() || fate.was_taken_back;
+            fate.is_forgotten |= !knows_name && may_come_again;
         }
         self.gaps.iter_mut().for_each(|gap| gap.may_be_unlisted = true);
         self.release_unawaited();
