@@ -144,7 +144,8 @@ fn assert_has(text: &str, part: &str) {
 
 /// A shop and an office that run `manifest`.
 async fn shop_and_office(mesh: &TestMesh, shop: Up, manifest: ManifestText) -> [TestNode; 2] {
-    let [shop, office] = Up::start_all([shop, mesh.node("office")]).await;
+    let office = mesh.node("office").args(["--name", "office"]);
+    let [shop, office] = Up::start_all([shop.args(["--name", "shop"]), office]).await;
     meet(&[&shop, &office], PATIENCE).await;
     let manifest = manifest
         .on("component.till", "shop")
@@ -158,7 +159,7 @@ async fn shop_and_office(mesh: &TestMesh, shop: Up, manifest: ManifestText) -> [
 
 /// Starts a node that runs all of `manifest`.
 async fn alone(mesh: &TestMesh, node: Up, manifest: ManifestText) -> TestNode {
-    let node = node.start().await;
+    let node = node.args(["--name", "shop"]).start().await;
     node.run(&manifest.write(mesh, "chain.toml").await, "chain/till", &node).await;
     sql(&node, BOOKS, CREATE).await.ok();
     node
@@ -217,7 +218,7 @@ async fn a_gap_is_reported_at_the_office_until_it_is_dismissed() {
     office.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
     let gap = "gap: the inbox of chain/books has lost messages of site";
     assert_has(&prints(&office, &["outbox"], gap, true).await, "), published ");
-    prints(&office, &["status"], "an inbox has lost messages", true).await;
+    prints(&office, &["status", "chain"], "an inbox has lost messages", true).await;
     prints(&office, &["doctor"], "chain: messages of site", true).await;
     sell(&shop, &["d"]).await;
     becomes(&office, BOOKS, BOOKED, "a d").await;
@@ -242,7 +243,7 @@ async fn a_gap_is_reported_at_the_office_until_it_is_dismissed() {
 
     assert_eq!(outbox(&office, &["dismiss", BOOKS]).await.ok(), "1 gap of chain/books dismissed\n");
     shop.written("outbox-changed", |entry| entry["change"] == "dismiss").await;
-    prints(&office, &["status"], "an inbox has lost messages", false).await;
+    prints(&office, &["status", "chain"], "an inbox has lost messages", false).await;
     shop.kill();
     shop.restart().await;
     shop.sees_running("chain/till", &[&shop]).await;

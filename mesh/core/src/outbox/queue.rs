@@ -173,7 +173,6 @@ impl Queue {
             }
         }
         self.stalled.remove(&sending.subject);
-        let config = &config.with(self.retries);
         let again = match outcome {
             SendOutcome::Lost(why) => {
                 self.lost = self.lost.saturating_add(1);
@@ -245,6 +244,8 @@ impl Queue {
                     entry.tries = entry.tries.saturating_add(1);
                     entry.tries
                 });
+                // Only a handler's failure follows the subscription's settings, whose backoff may last for hours.
+                let config = config.with(self.retries);
                 if is_final || tries >= config.tries {
                     self.settle(&sending.group, *first, Settled::Parked(why), actions);
                     return None;
@@ -299,6 +300,8 @@ impl Queue {
             Some(entry) if entry.state != State::Settling => entry.state = State::Settling,
             _ => return false,
         }
+        // The next message of its subject does not inherit its backoff.
+        self.end_backoff(sequence);
         self.leave_lane(sequence);
         self.doubt.remove(&sequence);
         true

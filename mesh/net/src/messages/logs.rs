@@ -1,7 +1,5 @@
 //! Drives the logs of the databases that this node serves.
 
-mod scope;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -90,7 +88,23 @@ impl Messenger {
 
     /// Gives an order to all logs, and returns the number of messages or gaps that it has changed, once that is written.
     pub async fn order(&self, order: &Order, timeout: Duration) -> Result<usize, LogError> {
-        let awaited = Awaited(self, self.outbox().0.order(order));
+        let ticket = self.outbox().0.order(order);
+        self.result_of(ticket, timeout).await
+    }
+
+    /// Like [`Messenger::order`], for only these `logs`.
+    pub async fn order_in(
+        &self,
+        order: &Order,
+        logs: &[LogName],
+        timeout: Duration,
+    ) -> Result<usize, LogError> {
+        let ticket = self.outbox().0.order_in(order, logs);
+        self.result_of(ticket, timeout).await
+    }
+
+    async fn result_of(&self, ticket: Ticket, timeout: Duration) -> Result<usize, LogError> {
+        let awaited = Awaited(self, ticket);
         self.inner.logs_changed.send_replace(());
         let result = async {
             loop {

@@ -60,7 +60,7 @@ impl Queue {
     }
 
     /// Ends the backoff of the lane that begins with `sequence`. Returns whether there was one.
-    fn end_backoff(&mut self, sequence: u64) -> bool {
+    pub(in crate::outbox) fn end_backoff(&mut self, sequence: u64) -> bool {
         let Some(subject) = self.entries.get(sequence).map(|entry| entry.subject.clone()) else {
             return false;
         };
