@@ -102,7 +102,7 @@ async fn a_rejected_message_is_parked_at_once_and_changes_nothing() {
 #[tokio::test]
 async fn the_outbox_needs_a_database_a_link_to_it_and_its_functions() {
     let mesh = TestMesh::new().await;
-    let node = mesh.node("a").label("cell", "default").start().await;
+    let node = mesh.node("a").start().await;
     let component = |name: &str, uses: &str| {
         format!("[component.{name}]\nwasm = \"dispatcher.wasm\"\nuses = {uses}\n")
     };

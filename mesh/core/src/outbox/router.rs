@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _, Labels, NodeId, Subject};
+use wattle_contracts::id::{
+    AppName, CellName, ComponentId, LabelCondition as _, Labels, NodeId, Subject,
+};
 use wattle_contracts::message::{Address, Group, GroupSite};
 use wattle_contracts::record::{Hlc, QueueLimits};
 
@@ -133,19 +135,24 @@ impl<'a> MessageRouter<'a> {
     fn runs_only_at(&self, group: &Group, site: &GroupSite, view: &impl MeshView) -> bool {
         let on = self.subscriptions.placement(group);
         let is_eligible = |labels: &Labels| on.is_some_and(|on| on.matches(labels));
+        // A node without the label is in the default cell.
+        let is_at_site = |labels: &Labels| match site.label() {
+            CellName::LABEL => CellName::of(labels).as_str() == site.value(),
+            _ => site.contains(labels),
+        };
         if let Some(own) = &group.site {
             let mut nodes = self.sites.nodes_at(own);
             return own == site
-                || nodes.all(|(_, labels)| !is_eligible(labels) || site.contains(labels));
+                || nodes.all(|(_, labels)| !is_eligible(labels) || is_at_site(labels));
         }
         if let Some(named) = on.and_then(|on| on.values(site.label())) {
             return named.iter().all(|value| value == site.value());
         }
 
         let known = view.known_nodes().filter(|node| is_eligible(node.labels()));
-        let known = known.map(|node| site.contains(node.labels()));
+        let known = known.map(|node| is_at_site(node.labels()));
         let listed = self.sites.members().filter(|labels| is_eligible(labels));
-        let are_at_site: BTreeSet<bool> = known.chain(listed.map(|it| site.contains(it))).collect();
+        let are_at_site: BTreeSet<bool> = known.chain(listed.map(|it| is_at_site(it))).collect();
         are_at_site == [true].into()
     }
 

@@ -34,7 +34,7 @@ async fn the_stick_takes_a_message_to_its_site_and_brings_back_the_outcome_and_a
     eventually("the outcomes have come back", PATIENCE * 2, async || {
         gap.trip().await;
         let all = in_office(&gap.office, &outcomes.join(";")).await;
-        let is_parked = all.starts_with("Expired Parked") && all.contains("no such lane");
+        let is_parked = all.starts_with("Expired Parked") && all.contains("across the air gap");
         holds(is_parked && all.ends_with("Handled"), all)
     })
     .await;

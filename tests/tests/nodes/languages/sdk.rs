@@ -14,13 +14,7 @@ use wattle_tests::{TestMesh, TestNode, paths};
 use super::{WITH_ENGINES, has, path, run, to_its_end};
 
 async fn passes_the_checks(mesh: &TestMesh, component: &Path) -> TestNode {
-    let node = mesh
-        .node("a")
-        .label("cell", "default")
-        .http()
-        .args(["--compile-time", "600"])
-        .start()
-        .await;
+    let node = mesh.node("a").http().args(["--compile-time", "600"]).start().await;
     mesh.publisher().sign(component, &mesh.folder().join("service.wasm")).await;
     let token = mesh.write("token", "sesame");
     node.verb(["secret", "put", "checks/service", "token", "--file", token.to_str().unwrap()])
