@@ -157,6 +157,10 @@ pub(crate) enum Then {
         message: MessageId,
     },
     Stored(u64),
+    /// Messages for which no publisher waits.
+    Written(Vec<u64>),
+    /// A write of a log on the node, with the results of copies that it stores.
+    NodeLog(outbox::LogId, outbox::NodeReply, Vec<messages::Settling>),
     /// A reservation of the sequences below this one.
     Reserved(u64),
     /// A write of a replica's log, with the number of the replica's load and its own.
@@ -427,6 +431,10 @@ impl Machine {
             Then::Stored(id) => {
                 self.resume_store(id, !is_done, cx);
                 self.step_relays(true, cx);
+            }
+            Then::Written(sequences) => self.messages_written(&sequences, is_done, cx),
+            Then::NodeLog(id, reply, settled) => {
+                self.node_log_written(id, is_done.then_some((reply, settled)), cx);
             }
             Then::Reserved(below) => self.sequences_reserved(below, cx),
         }

@@ -36,11 +36,6 @@ pub(super) fn parse(
         let why = format!("`{contract}` has no `{key}`; only `wattle:messaging` has a queue");
         return Err(at.error(place, why));
     }
-    if let Some(text) = raw.retain.as_ref().filter(|_| raw.outbox.is_none()) {
-        retain(at, text)?;
-        let why = "only a provider with `outbox` retains handled messages: add `outbox`, or remove `retain`";
-        return Err(at.error(text.span(), why));
-    }
     Ok(QueueLimits {
         keep: raw.keep.as_ref().map(|text| keep(at, text)).transpose()?,
         max_messages: raw.max_messages.as_ref().map(|count| messages(at, count)).transpose()?,
@@ -133,7 +128,6 @@ mod tests {
             (OWN, "keep = \"forever\"", "app.toml:5:8: expected a time such as"),
             (OWN, "keep = \"0\"", "or \"until-handled\""),
             (OWN, "retain = \"forever\"", "app.toml:5:10: expected a time such as"),
-            (OWN, "retain = \"7d\"", "only a provider with `outbox` retains"),
             (OWN, "retain = \"7\"", "or \"none\""),
             (OWN, "retain = \"3661d\"", "at most 3660d"),
             ("contract = \"wattle:sql\"", "retain = \"1d\"", "`wattle:sql` has no `retain`"),

@@ -1,10 +1,10 @@
-//! The stamp that carries the id of a message from a database's outbox to its subscribers.
+//! The stamp that carries the id of a message from a log to its subscribers.
 //!
 //! A delivery numbers its messages by the node that holds them, which changes in a failover. The stable id therefore
 //! travels in front of the body.
 
 use super::MessageId;
-use crate::id::NodeId;
+use crate::id::{ComponentId, Digest, NodeId};
 use crate::trust::UnixMillis;
 
 /// The prefix of a stamped or escaped body. Its bytes are random.
@@ -14,6 +14,9 @@ const STAMPED: u8 = 1;
 pub(super) const ENVELOPE: u8 = 2;
 /// Only messages for one site have a deadline, and those need 0.4 on all nodes.
 const WITH_DEADLINE: u8 = 3;
+
+/// The beginning of the publisher of a row on a node's disk. That of a database's row is a hash, so no app can choose it.
+const ON_NODE: &[u8] = b"node log";
 
 /// The identity of a durable message, as its handler and its inbox see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +30,19 @@ pub struct Stamp {
 }
 
 impl Stamp {
+    /// The publisher of the rows that `provider` has on `node`. An inbox follows them apart from the node's other messages.
+    pub fn publisher_on_node(node: NodeId, provider: &ComponentId) -> NodeId {
+        let mut bytes = *Digest::of(format!("{node} {provider}").as_bytes()).as_bytes();
+        bytes.iter_mut().zip(ON_NODE).for_each(|(byte, fixed)| *byte = *fixed);
+        NodeId::from_bytes(bytes)
+    }
+
+    /// The id that publishers and handlers see, if `node` has sent the message. It names that node, unless it is from a database.
+    pub fn shown_id(&self, node: NodeId) -> MessageId {
+        let is_on_node = self.id.publisher.as_bytes().starts_with(ON_NODE);
+        if is_on_node { MessageId { publisher: node, ..self.id } } else { self.id }
+    }
+
     /// Puts the stamp in front of `body`.
     pub fn wrap(&self, body: &[u8]) -> Vec<u8> {
         let (sequence, floor) = (self.id.sequence.to_be_bytes(), self.floor.to_be_bytes());

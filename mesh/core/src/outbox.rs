@@ -23,7 +23,8 @@
 //! copy of a message.
 //!
 //! A message that is published in a transaction is a row of its database ([`OutboxWriter`]), and
-//! is delivered from there ([`Outbox::open_log`]). Messages for the other side of an air gap travel as
+//! is delivered from there ([`Outbox::open_log`]). Any other is also a row of a log on this node
+//! ([`Outbox::accept_new`]). Messages for the other side of an air gap travel as
 //! [`Batch`]es, into a queue of the outbox there.
 //!
 //! This module does no I/O: the driver writes to disk, sends, and reports the outcome. A message
@@ -86,11 +87,12 @@ pub use self::inbox_entry::inbox_entry;
 pub use self::later::{LaterQueue, LaterStep};
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::log::Logs;
-pub use self::log::Remaining;
 pub use self::log::{
-    Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogId, LogName, LogOutput,
-    LogTask, LostMessages, MessageOutcome, Order, OrderError, Replay, Routes, SkippedRow,
-    Statements, Ticket, create_log_tables, is_log_holding, log_stores, outcome_query, read_outcome,
+    Accepted, Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogEntries, LogId,
+    LogName, LogOutput, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply, NodeTask,
+    NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements, Ticket,
+    create_log_tables, has_row, is_log_holding, log_stores, logged_providers, outcome_query,
+    read_outcome,
 };
 pub use self::outbox_call::{
     OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,
@@ -358,6 +360,12 @@ impl Outbox {
 
     /// Reports whether an accepted message has reached the disk. If not, it is dropped.
     pub fn written(&mut self, sequence: u64, on_disk: bool) {
+        if !self.appended(sequence, on_disk) {
+            self.copy_written(sequence, on_disk);
+        }
+    }
+
+    fn copy_written(&mut self, sequence: u64, on_disk: bool) {
         if !on_disk {
             self.copies.release(sequence, false);
         }

@@ -63,7 +63,7 @@ pub use libp2p::Multiaddr;
 pub use line::{ByteCount, Traffic, TrafficKind};
 pub use mesh::Mesh;
 pub use messages::{
-    CarryError, ChangeError, DeliveredMessage, KeptMessage, LogError, LogHost, LogStep,
+    CarryError, ChangeError, DeliveredMessage, KeptMessage, LogError, LogHost, LogState, LogStep,
     MeshPublishError, MessageCounts, MessageHandler, MessageStore, Messenger, NotTaken, OpenLog,
     StoredMessages, TakenMessages,
 };

@@ -32,11 +32,11 @@ use rand::rngs::SmallRng;
 use tokio::sync::{Notify, watch};
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
-use wattle_contracts::message::{Group, MAX_BODY, MessageId, Stamp};
+use wattle_contracts::message::{Group, MAX_BODY, MessageId};
 use wattle_mesh_core::outbox::{
-    AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, Outbox, OutboxTime,
-    ParkedMessage, PublishedFrom, SitePublishError, StoredMessage, Subscriptions,
-    WRAPPED_DELIVERY_FUNCTION, call_header,
+    Accepted, AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, NewMessage,
+    Outbox, OutboxTime, ParkedMessage, PublishedFrom, SitePublishError, StoredMessage,
+    Subscriptions, WRAPPED_DELIVERY_FUNCTION, call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -47,7 +47,7 @@ use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;
 use self::live::LiveSlots;
 pub use self::live::NotTaken;
-pub use self::logs::{LogError, LogHost, LogStep, OpenLog};
+pub use self::logs::{LogError, LogHost, LogState, LogStep, OpenLog};
 use self::sites::SiteTracker;
 pub use self::store::{
     DeliveredMessage, KeptMessage, MessageHandler, MessageStore, StoredMessages,
@@ -149,6 +149,7 @@ impl Messenger {
         });
         let mut outbox = Outbox::new(config.clone(), next, messages, stored.groups);
         outbox.load_streams(stored.streams);
+        stored.logs.into_iter().for_each(|providers| outbox.open_node_logs(providers));
         failure.map_or(Ok(()), Err)?;
         let ages = AgeClock::resume(stored.clock.as_ref(), newest, age::machine_time());
         let mut inbox = Inbox::default();
@@ -189,8 +190,10 @@ impl Messenger {
 
     /// Delivers queued messages for as long as the future is polled.
     pub async fn run(&self) {
+        self.read_node_logs().await;
         tokio::select! {
             () = self.deliver_all() => {}
+            () = self.run_node_logs() => {}
             () = self.keep_sites_saved() => {}
         }
     }
@@ -235,42 +238,68 @@ impl Messenger {
         trace: TraceContext,
     ) -> Result<BoxFuture<'static, Result<MessageId, MeshPublishError>>, MeshPublishError> {
         check_size(&body)?;
-        let body = Stamp::escape(body);
+        self.keep_any(from, subject, body, trace)
+    }
+
+    /// Like [`Messenger::keep`], for a body of any size.
+    fn keep_any(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+        body: Vec<u8>,
+        trace: TraceContext,
+    ) -> Result<BoxFuture<'static, Result<MessageId, MeshPublishError>>, MeshPublishError> {
         let reach = self.reach();
         let groups = reach.recipients(from, subject)?;
         let through = from.through.clone();
         let through = reach.subscriptions.limits_for(through, subject, &groups, &self.inner.config);
-        let time = self.time();
-        let sequence =
-            self.outbox().0.publish(time, subject, body.len(), &groups, through.as_ref());
-        let sequence = sequence.map_err(|full| {
-            one_more(&self.inner.counters.refused_full);
-            MeshPublishError::Full(full)
-        })?;
+        let from = &PublishedFrom { through, ..from.clone() };
+        let (time, wall) = (self.time(), WallClock::default().now());
+        let message = NewMessage { from, subject, body, groups, time, wall };
+        let accepted = self.outbox().0.accept_new(message, &reach);
+        let Accepted { sequence, body, through, groups, row, is_awaited } =
+            accepted.map_err(|full| {
+                one_more(&self.inner.counters.refused_full);
+                MeshPublishError::Full(full)
+            })?;
+
         let id = MessageId { publisher: self.inner.mesh.first(self.me()), sequence };
-        if groups.is_empty() {
+        if groups.is_empty() && row.is_none() {
             one_more(&self.inner.counters.published);
             return Ok(Box::pin(async move { Ok(id) }));
         }
-        self.inner.traces.keep(sequence, trace);
+        if !groups.is_empty() {
+            self.inner.traces.keep(sequence, trace);
+        }
         let kept = KeptMessage { subject: subject.clone(), body, taken: time, through, groups };
-        let write = self.store(sequence, kept);
-        Ok(Box::pin(async move { write.await.map(|()| id).map_err(MeshPublishError::Disk) }))
+        let write = self.store(vec![(sequence, kept)], row);
+        Ok(Box::pin(async move {
+            match write.await {
+                Err(error) if is_awaited => Err(MeshPublishError::Disk(error)),
+                _ => Ok(id),
+            }
+        }))
     }
 
-    /// Writes a message that the outbox has accepted.
+    /// Stores messages that the outbox has accepted, and a `row` of a log, in one write.
     fn store(
         &self,
-        sequence: u64,
-        kept: KeptMessage,
+        messages: Vec<(u64, KeptMessage)>,
+        row: Option<(String, Vec<u8>)>,
     ) -> impl Future<Output = Result<(), StoreError>> + use<> {
         let messenger = self.clone();
         // Spawned, so that a cancelled publisher can't leave a message that is neither stored nor discarded.
         let write = tokio::spawn(async move {
-            let written = messenger.inner.store.keep(sequence, kept).await;
-            messenger.outbox().0.written(sequence, written.is_ok());
-            if written.is_ok() {
-                one_more(&messenger.inner.counters.published);
+            let sequences: Vec<u64> = messages.iter().map(|(sequence, _)| *sequence).collect();
+            let written = messenger.inner.store.keep_all(messages, row).await;
+            for sequence in sequences {
+                messenger.outbox().0.written(sequence, written.is_ok());
+                if written.is_ok() {
+                    one_more(&messenger.inner.counters.published);
+                }
+            }
+            if written.is_err() {
+                messenger.check_room();
             }
             messenger.inner.wake.notify_one();
             written

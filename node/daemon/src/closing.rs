@@ -84,6 +84,7 @@ impl DrainReporter {
 
         let with_scheduled = self.providers.outbox_with_scheduled().await;
         let with_rows = self.providers.outbox_with_rows().await;
+        let with_rows = with_rows.or_else(|| self.messenger.unread_node_log());
         let has_messages = self.messenger.status().iter().any(|it| it.waiting + it.parked > 0);
 
         let view = self.mesh.view();

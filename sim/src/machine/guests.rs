@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Subject};
-use wattle_contracts::message::{MAX_BODY, OutboxError, OutboxPlan, Published, Stamp};
+use wattle_contracts::message::{MAX_BODY, OutboxError, OutboxPlan, Published};
 use wattle_contracts::provider::PublishError;
 use wattle_contracts::record::{ComponentSpec, LimitSpec, ProviderKind};
 use wattle_contracts::wire;
@@ -242,8 +242,7 @@ impl Machine {
                 return Ok(());
             }
         }
-        if !self.publish((&from, &subject), 0, Some(Stamp::escape(body).into()), Some(asked_by), cx)
-        {
+        if !self.publish((&from, &subject), 0, Some(body.into()), Some(asked_by), cx) {
             self.guest_published(asked_by, None, cx);
         }
         Ok(())

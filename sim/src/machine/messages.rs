@@ -11,9 +11,10 @@ use wattle_contracts::record::{RecordBody, Retries};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::outbox::{
-    Action, Batch, Bodies, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY,
-    Gap, MessageRouter, Outbox, OutboxTime, PublishedFrom, Reach, Routes, SendOutcome, Sending,
-    Settled, SiteDirectory, SitePublishError, Subscriptions, call_header,
+    Accepted, Action, Batch, Bodies, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT,
+    DISK_RETRY_DELAY, Gap, MessageRouter, NewMessage, Outbox, OutboxTime, PublishedFrom, Reach,
+    Routes, SendOutcome, Sending, Settled, SiteDirectory, SitePublishError, Subscriptions,
+    call_header, logged_providers,
 };
 use wattle_mesh_core::statement::Runs;
 use wattle_mesh_core::time::Time;
@@ -46,6 +47,8 @@ impl Messages {
         let (next, messages, groups) = kept.messages();
         let mut outbox = Outbox::new(config, Outbox::next_sequence(next, wall), messages, groups);
         outbox.load_streams(kept.streams());
+        let Ok(providers) = logged_providers(kept);
+        outbox.open_node_logs(providers);
         let sites = SiteDirectory::from_bytes(kept.sites()).unwrap_or_default();
         Self {
             outbox,
@@ -177,27 +180,85 @@ impl Machine {
         let groups: Vec<Group> = set.iter().cloned().collect();
         let config = &self.settings.outbox;
         let through = self.subscriptions.limits_for(from.through.clone(), subject, &set, config);
-        let size = body.as_ref().map_or(size, |body| body.len());
-        let taken = self.messages.outbox.publish(cx.age, subject, size, &set, through.as_ref());
-        let Ok(sequence) = taken else {
+        let (taken, wall) = (cx.age, cx.wall);
+        let from = &PublishedFrom { through, ..from.clone() };
+        // A scenario's load has only a size, which no log can retain.
+        let (accepted, size) = match &body {
+            Some(body) => {
+                let message = NewMessage {
+                    from,
+                    subject,
+                    body: body.to_vec(),
+                    groups: set,
+                    time: taken,
+                    wall,
+                };
+                (self.with_reach(|outbox, routes| outbox.accept_new(message, routes)), None)
+            }
+            None => {
+                let through = from.through.clone();
+                let sequence =
+                    self.messages.outbox.publish(taken, subject, size, &set, through.as_ref());
+                let (body, is_awaited) = (Vec::new(), true);
+                let accepted = |sequence| Accepted {
+                    sequence,
+                    body,
+                    through,
+                    groups: set,
+                    row: None,
+                    is_awaited,
+                };
+                (sequence.map(accepted), Some(size))
+            }
+        };
+        let Ok(Accepted { sequence, body, through, groups: held, row, is_awaited }) = accepted
+        else {
             cx.happens(SimEvent::PublishRefused);
             return false;
         };
-        let id = MessageId { publisher: self.me, sequence };
-        if groups.is_empty() {
-            cx.happens(SimEvent::Published { id, groups });
-            if let Some(asked_by) = asked_by {
-                self.guest_published(asked_by, Some(Published::Sent(id)), cx);
-            }
-            return true;
+
+        let mut ops: Vec<Op> =
+            row.map(|(key, value)| Op::LogEntry(key, Some(value))).into_iter().collect();
+        if !held.is_empty() {
+            let (subject, size) = (subject.clone(), size.unwrap_or(body.len()));
+            ops.push(Op::Keep {
+                sequence,
+                subject,
+                size,
+                taken,
+                through,
+                origin: None,
+                groups: held,
+            });
         }
-        self.messages.publishing.extend(asked_by.map(|asked_by| (sequence, asked_by)));
-        let (subject, taken) = (subject.clone(), cx.age);
-        let mut ops =
-            vec![Op::Keep { sequence, subject, size, taken, through, origin: None, groups: set }];
-        ops.extend(body.map(|body| Op::Body(sequence, body)));
-        cx.out.push(Effect::Write { ops, then: Then::Kept { sequence, groups } });
+        if ops.is_empty() || !is_awaited {
+            let id = MessageId { publisher: self.me, sequence };
+            cx.happens(SimEvent::Published { id, groups: groups.clone() });
+            asked_by
+                .into_iter()
+                .for_each(|it| self.guest_published(it, Some(Published::Sent(id)), cx));
+        } else {
+            self.messages.publishing.extend(asked_by.map(|asked_by| (sequence, asked_by)));
+        }
+        if !ops.is_empty() {
+            if size.is_none() {
+                ops.extend([Op::Reserve(sequence + 1), Op::Body(sequence, body.into())]);
+            }
+            let then = if is_awaited {
+                Then::Kept { sequence, groups }
+            } else {
+                Then::Written(vec![sequence])
+            };
+            cx.out.push(Effect::Write { ops, then });
+        }
         true
+    }
+
+    /// Handles the end of a write of messages for which no publisher waits.
+    pub(super) fn messages_written(&mut self, sequences: &[u64], is_done: bool, cx: &mut Cx<'_>) {
+        sequences.iter().for_each(|sequence| self.messages.outbox.written(*sequence, is_done));
+        self.wake_relays(if is_done { cx.now } else { cx.now.plus(DISK_RETRY_DELAY) }, cx);
+        self.step_changed_queues(cx);
     }
 
     pub(super) fn message_kept(
@@ -208,9 +269,7 @@ impl Machine {
         cx: &mut Cx<'_>,
     ) {
         self.messages.outbox.written(sequence, is_done);
-        if !is_done {
-            self.wake_relays(cx.now.plus(DISK_RETRY_DELAY), cx);
-        }
+        self.wake_relays(if is_done { cx.now } else { cx.now.plus(DISK_RETRY_DELAY) }, cx);
         let id = MessageId { publisher: self.me, sequence };
         let event =
             if is_done { SimEvent::Published { id, groups } } else { SimEvent::PublishRefused };
@@ -293,6 +352,9 @@ impl Machine {
                 }
             }
         }
+        if !self.messages.outbox.settle_in_logs(&mut settled).is_empty() {
+            self.wake_relays(cx.now, cx);
+        }
         self.write_settled(settled, cx);
     }
 
@@ -317,17 +379,26 @@ impl Machine {
             return cx.wake(cx.now.plus(DISK_RETRY_DELAY), Wake::Settle);
         }
         for (group, sequence, how) in settled {
-            let name = match how {
-                Settled::Handled => "handled",
-                Settled::Expired => "expired",
-                Settled::Parked(_) => "parked",
-            };
-            let id = MessageId { publisher: self.me, sequence };
-            cx.happens(SimEvent::Settled { group: group.clone(), id, how: name });
+            self.note_settled((&group, sequence, &how), cx);
             self.messages.outbox.settled(&group, sequence, how);
         }
         self.wake_relays(cx.now, cx);
         self.step_changed_queues(cx);
+    }
+
+    /// Reports a result that has reached the disk.
+    pub(super) fn note_settled(
+        &self,
+        (group, sequence, how): (&Group, u64, &Settled),
+        cx: &mut Cx<'_>,
+    ) {
+        let how = match how {
+            Settled::Handled => "handled",
+            Settled::Expired => "expired",
+            Settled::Parked(_) => "parked",
+        };
+        let id = MessageId { publisher: self.me, sequence };
+        cx.happens(SimEvent::Settled { group: group.clone(), id, how });
     }
 
     /// Persists the settlements, retrying for as long as the disk refuses.
@@ -343,9 +414,7 @@ impl Machine {
         };
         let sequences = || sending.sequences.iter().copied();
         let bodies = match self.messages.outbox.bodies(&sending) {
-            Bodies::OnDisk(count) => {
-                Ok(sequences().take(count).map(|it| cx.disk.body(it)).collect())
-            }
+            Bodies::OnDisk(stored) => Ok(stored.into_iter().map(|it| cx.disk.body(it)).collect()),
             Bodies::Ready(bodies) => Ok(bodies),
             Bodies::InLog(query) => {
                 let result = self.read_log(&query.log, query.statement.clone(), cx);

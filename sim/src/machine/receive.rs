@@ -160,8 +160,8 @@ impl Machine {
         let site = arrival.log.and_then(|log| log.site);
         let site = site.unwrap_or_else(|| CellName::of(self.node.labels(message.publisher)));
         let site = Some(site.to_string());
-        let message =
-            Message { subject, body, id: Some(arrival.stamp.id), site, inbox, reply: None };
+        let shown = arrival.stamp.shown_id(message.publisher);
+        let message = Message { subject, body, id: Some(shown), site, inbox, reply: None };
         if !self.begin_handling(id, &component, message, cx) {
             cx.wake(cx.now.plus(self.behaviour_of(&component).takes), Wake::Handle(id));
         }

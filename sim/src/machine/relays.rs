@@ -1,4 +1,4 @@
-//! Drives the log of each database on this node that is the outbox of a messaging provider.
+//! Drives the logs on this node's disk, and that of each of its databases that is the outbox of a messaging provider.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,11 +9,12 @@ use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlStatement,
 };
 use wattle_mesh_core::outbox::{
-    CopiedMessage, LogContext, LogId, LogName, LogOutput, LogTask, Outbox, OutboxWriter,
-    Statements, log_stores,
+    CopiedMessage, LogContext, LogId, LogName, LogOutput, LogTask, NodeReply, NodeTask, NodeWrite,
+    Outbox, OutboxWriter, Statements, log_stores,
 };
 use wattle_mesh_core::time::Time;
 
+use super::messages::Settling;
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::simulated_mesh::disk::Op;
 use crate::wasm::{StoreCall, StoreContext, StoreRequest};
@@ -40,7 +41,8 @@ impl Machine {
 
     /// Steps the logs in a turn of their own, after the outbox has changed.
     pub(super) fn wake_relays(&mut self, at: Time, cx: &mut Cx<'_>) {
-        if !self.relays.open.is_empty() && at < self.relays.wakes.unwrap_or(Time::NEVER) {
+        let has_logs = !self.relays.open.is_empty() || !self.messages.outbox.node_logs().is_empty();
+        if has_logs && at < self.relays.wakes.unwrap_or(Time::NEVER) {
             self.relays.wakes = Some(at);
             cx.wake(at, Wake::Relays);
         }
@@ -55,9 +57,13 @@ impl Machine {
     /// Opens and closes logs, and runs their tasks. A transaction `may_have_committed`.
     pub(super) fn step_relays(&mut self, may_have_committed: bool, cx: &mut Cx<'_>) {
         self.relays.wakes.take_if(|at| *at <= cx.now);
+        for id in self.messages.outbox.node_logs() {
+            self.step_log(id, cx);
+        }
         if self.settings.code.is_none() {
             return;
         }
+
         let is_served = |store: &ComponentId| self.serves_store(store);
         let stores: BTreeSet<_> = log_stores(&self.desired).filter(is_served).collect();
         let mut before = std::mem::take(&mut self.relays.open);
@@ -71,15 +77,48 @@ impl Machine {
         }
         before.into_values().for_each(|id| self.messages.outbox.close_log(id));
 
-        for (name, id) in self.relays.open.clone() {
+        for id in self.relays.open.clone().into_values() {
             if may_have_committed {
                 self.messages.outbox.log_committed(id);
             }
-            self.step_log(&name, id, cx);
+            self.step_log(id, cx);
         }
     }
 
-    fn step_log(&mut self, name: &LogName, id: LogId, cx: &mut Cx<'_>) {
+    /// Handles the end of a write of a log on the node, which has failed unless it has a `result`.
+    pub(super) fn node_log_written(
+        &mut self,
+        id: LogId,
+        result: Option<(NodeReply, Vec<Settling>)>,
+        cx: &mut Cx<'_>,
+    ) {
+        let (reply, settled) = result.unzip();
+        for (group, sequence, how) in settled.iter().flatten() {
+            self.note_settled((group, *sequence, how), cx);
+        }
+        let reply =
+            reply.ok_or_else(|| SqlError::new(SqlErrorKind::Unavailable, "the write has failed"));
+        _ = self.with_log(cx, |outbox, at, out| outbox.node_task_done(id, reply, at, out));
+        cx.wake(cx.now, Wake::Messages);
+        self.step_log(id, cx);
+    }
+
+    fn run_on_node(&mut self, id: LogId, task: NodeTask, cx: &mut Cx<'_>) {
+        let is_write = task.is_write();
+        let Ok((reply, NodeWrite { entries, settled, pruned })) = task.run(cx.disk);
+        if !is_write {
+            _ = self.with_log(cx, |outbox, at, out| outbox.node_task_done(id, Ok(reply), at, out));
+            return;
+        }
+
+        let entries = entries.into_iter().map(|(key, value)| Op::LogEntry(key, value));
+        let results = settled.iter().cloned().map(|(group, at, how)| Op::Settle(group, at, how));
+        let ops = entries.chain(results).chain(pruned.into_iter().map(Op::Prune)).collect();
+        cx.out.push(Effect::Write { ops, then: Then::NodeLog(id, reply, settled) });
+    }
+
+    fn step_log(&mut self, id: LogId, cx: &mut Cx<'_>) {
+        let Some(name) = self.messages.outbox.log_name(id).cloned() else { return };
         let mut has_worked = false;
         while !self.relays.is_reserving
             && let Some(task) =
@@ -93,8 +132,12 @@ impl Machine {
                         then: Then::Reserved(below),
                     });
                 }
+                LogTask::OnNode(task) => {
+                    self.run_on_node(id, task, cx);
+                    has_worked = true;
+                }
                 LogTask::Run(statements) => {
-                    let result = self.run_in_log(name, statements, cx);
+                    let result = self.run_in_log(&name, statements, cx);
                     // The log tries again by itself.
                     _ = self
                         .with_log(cx, |outbox, at, out| outbox.log_task_done(id, result, at, out));
@@ -125,18 +168,15 @@ impl Machine {
             step(outbox, at, &mut out)
         });
 
+        let (mut ops, mut sequences) = (Vec::new(), Vec::new());
         for CopiedMessage { sequence, subject, body, taken, through, groups } in out.copies {
-            let then = Then::Kept { sequence, groups: groups.iter().cloned().collect() };
-            let keep = Op::Keep {
-                sequence,
-                subject,
-                size: body.len(),
-                taken,
-                through,
-                origin: None,
-                groups,
-            };
-            cx.out.push(Effect::Write { ops: vec![keep, Op::Body(sequence, body.into())], then });
+            let size = body.len();
+            ops.push(Op::Keep { sequence, subject, size, taken, through, origin: None, groups });
+            ops.push(Op::Body(sequence, body.into()));
+            sequences.push(sequence);
+        }
+        if !ops.is_empty() {
+            cx.out.push(Effect::Write { ops, then: Then::Written(sequences) });
         }
         self.act_on_messages(out.actions, cx);
         result

@@ -6,6 +6,7 @@
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use rand::Rng;
@@ -16,8 +17,8 @@ use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::bundles::Exchange;
 use wattle_mesh_core::consensus::{DiskWrite, Saved};
 use wattle_mesh_core::outbox::{
-    Origin, OutboxTime, PublishedThrough, Remembered, Settled, StoredGroup, StoredMessage,
-    StreamRow,
+    LogEntries, Origin, OutboxTime, PublishedThrough, Remembered, Settled, StoredGroup,
+    StoredMessage, StreamRow, has_row,
 };
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::rollout::KeptVersions;
@@ -66,6 +67,10 @@ pub enum Op {
     AppVersions(AppName, Box<KeptVersions>),
     /// The body of a durable message, stored only if a component reads it.
     Body(u64, Arc<[u8]>),
+    /// An entry of the logs on the node. `None` deletes it.
+    LogEntry(String, Option<Vec<u8>>),
+    /// A row of such a log is deleted.
+    Prune(u64),
     /// The encoded directory of sites.
     Sites(Vec<u8>),
     /// A row about messages that cross an air gap.
@@ -95,6 +100,7 @@ pub struct DiskContents {
     stores: DiskStores,
     replicas: BTreeMap<StoreInstance, Saved>,
     bodies: BTreeMap<u64, Arc<[u8]>>,
+    log_entries: BTreeMap<String, Vec<u8>>,
     streams: BTreeMap<String, Vec<u8>>,
     exchanges: BTreeMap<CellName, Exchange>,
 }
@@ -128,6 +134,8 @@ impl Disk {
                     | Op::Sites(_)
                     | Op::Settle(..)
                     | Op::Reserve(_)
+                    | Op::LogEntry(..)
+                    | Op::Prune(_)
             )
         });
         if self.is_full && takes_room {
@@ -307,6 +315,10 @@ impl DiskContents {
             Op::Versions(versions) => self.versions = versions,
             Op::AppVersions(app, kept) => _ = self.app_versions.insert(app, *kept),
             Op::Body(sequence, body) => _ = self.bodies.insert(sequence, body),
+            Op::LogEntry(key, Some(value)) => _ = self.log_entries.insert(key, value),
+            Op::LogEntry(key, None) => _ = self.log_entries.remove(&key),
+            Op::Prune(sequence) if self.messages.contains_key(&sequence) => {}
+            Op::Prune(sequence) => _ = self.bodies.remove(&sequence),
             Op::Sites(sites) => self.sites = sites,
             Op::Stream(StreamRow { key, value: Some(value) }) => {
                 _ = self.streams.insert(key, value)
@@ -332,9 +344,30 @@ impl DiskContents {
         }
         message.groups.retain(|(other, _)| other != group);
         if message.groups.is_empty() {
-            self.messages.remove(&sequence);
-            self.bodies.remove(&sequence);
+            let through = self.messages.remove(&sequence).and_then(|message| message.through);
+            if through.is_none_or(|it| has_row(self, &it.provider, sequence) == Ok(false)) {
+                self.bodies.remove(&sequence);
+            }
         }
+    }
+}
+
+impl LogEntries for DiskContents {
+    type Error = Infallible;
+
+    fn walk(
+        &self,
+        from: &str,
+        to: &str,
+        visit: &mut dyn FnMut(&str, &[u8]) -> bool,
+    ) -> Result<(), Infallible> {
+        let mut entries = self.log_entries.range(from.to_owned()..to.to_owned());
+        entries.all(|(key, value)| visit(key, value));
+        Ok(())
+    }
+
+    fn body(&self, sequence: u64) -> Result<Option<Vec<u8>>, Infallible> {
+        Ok(self.bodies.get(&sequence).map(|body| body.to_vec()))
     }
 }
 

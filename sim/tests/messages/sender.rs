@@ -237,6 +237,7 @@ impl Run {
                 sender.outbox.reserved(below);
             }
             Some(LogTask::Run(statements)) => sender.task = Some(Task::Running(statements)),
+            Some(LogTask::OnNode(_)) => unreachable!("no log on a node is open"),
         }
     }
 
@@ -294,9 +295,8 @@ impl Run {
                 let error = SqlError::new(SqlErrorKind::Unavailable, "the database has failed");
                 sender.outbox.bodies_read(query, Err(error))
             }
-            Bodies::OnDisk(count) => {
-                let copies =
-                    sequences.clone().take(count).map_while(|it| sender.disk.copies.get(&it));
+            Bodies::OnDisk(stored) => {
+                let copies = stored.iter().map_while(|it| sender.disk.copies.get(it));
                 let bodies: Vec<Vec<u8>> = copies.map(|(_, body)| body.clone()).collect();
                 let stopped = Some(DeliveryStop::Failed("its body is not on the disk".into()));
                 if bodies.is_empty() {

@@ -1,4 +1,5 @@
-//! The log of the messages that commit with a database's transactions, on the node that serves the database.
+//! The log of a provider's durable messages. Those that commit with a database's transactions are rows of that database, and
+//! the node that serves it runs their log. All others are rows on the disk of their publisher's node ([`on_node`]).
 //!
 //! **Delivery.** A publisher inserts a row ([`OutboxWriter`](super::OutboxWriter)). The log reads new rows, and gives each a
 //! place in the outbox's queues, in memory only. The results return to the database in batches, so a commit is the only sync
@@ -21,9 +22,11 @@
 
 mod carried;
 mod catch_up;
+mod entries;
 mod history;
 mod jobs;
 mod links;
+mod on_node;
 mod position;
 mod reading;
 mod retention;
@@ -35,7 +38,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject};
+use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject, SubjectPattern};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_contracts::record::{App, ProviderKind};
@@ -44,11 +47,14 @@ use wattle_contracts::wire::reasons::Reason;
 
 pub use self::carried::{CarriedQuestion, is_log_holding};
 use self::catch_up::Probe;
+pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
 pub use self::jobs::{Order, OrderError, Remaining, Replay, Ticket};
 use self::links::Links;
 pub use self::links::{Bodies, BodyQuery};
+use self::on_node::OnNode;
+pub use self::on_node::{Accepted, NewMessage};
 pub use self::position::LostMessages;
 use self::position::Position;
 pub use self::reading::{CopiedMessage, SkippedRow};
@@ -97,10 +103,10 @@ const SUBSCRIPTION: &str = "subscription";
 const CLOCK: &str = "clock";
 const SUBSCRIPTIONS: &str = "subscriptions";
 
-/// A database with a log.
+/// A database with a log, or a provider with [one on this node](LogName::on_node).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogName {
-    /// The SQL provider.
+    /// The SQL provider, or the messaging provider.
     pub store: ComponentId,
     /// The database.
     pub database: String,
@@ -151,6 +157,8 @@ pub struct LogContext<'a> {
 pub enum LogTask {
     /// Run the statements, and pass their results to [`Outbox::log_task_done`].
     Run(Statements),
+    /// Run the task on the node's disk, store its changes, and pass its reply to [`Outbox::node_task_done`].
+    OnNode(NodeTask),
     /// Store on the node's disk that all sequences below this one may be in use, then call [`Outbox::reserved`].
     Reserve(u64),
 }
@@ -176,6 +184,8 @@ pub struct LogOutput {
 pub(super) struct Logs {
     open: BTreeMap<LogId, Log>,
     opened: u32,
+    /// Those on the node, by their providers. `None` if the driver keeps none.
+    on_node: Option<BTreeMap<ComponentId, LogId>>,
     links: Links,
     orders: Orders,
     /// The node's disk knows that the sequences below may be in use. A receiver would discard one that is used twice.
@@ -186,6 +196,7 @@ pub(super) struct Logs {
 struct Log {
     id: LogId,
     name: LogName,
+    on_node: Option<OnNode>,
     load: Load,
     /// The stored clocks that the database may have if nobody else writes: that of the last write which has succeeded, and of
     /// those that have failed since. `None` before the first load.
@@ -336,9 +347,19 @@ impl Outbox {
             }
 
             let request = outbox.next_request(log, cx, out)?;
-            let statements = tables::statements(&request, log.has_tables);
+            let task = match &mut log.on_node {
+                Some(node) => {
+                    if matches!(&request, Request::Scan(scan) if scan.part.may_be_rerouted()) {
+                        node.begin_reading();
+                    }
+                    let (provider, below) =
+                        (log.name.store.clone(), node.readable_below(outbox.next));
+                    LogTask::OnNode(NodeTask { provider, request: request.clone(), below })
+                }
+                None => LogTask::Run(tables::statements(&request, log.has_tables)),
+            };
             log.running = Some(request);
-            Some(LogTask::Run(statements))
+            Some(task)
         })?
     }
 
@@ -350,10 +371,20 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) -> Result<(), SqlError> {
+        self.request_done(id, |app, request| tables::reply(app, request, result?), cx, out)
+    }
+
+    /// Handles the end of the running request, whose reply `read` returns.
+    fn request_done(
+        &mut self,
+        id: LogId,
+        read: impl FnOnce(&AppName, &Request) -> Result<Reply, SqlError>,
+        cx: LogContext<'_>,
+        out: &mut LogOutput,
+    ) -> Result<(), SqlError> {
         let done = self.with_log(id, out, |outbox, log, out| {
             let Some(request) = log.running.take() else { return Ok(()) };
-            let app = &log.name.store.app;
-            let reply = match result.and_then(|replies| tables::reply(app, &request, replies)) {
+            let reply = match read(&log.name.store.app, &request) {
                 Ok(reply) => reply,
                 Err(error) => match log.failed(&request, error, cx.now)? {
                     Some(empty) => empty,
@@ -372,6 +403,9 @@ impl Outbox {
                     log.clocks = Some(vec![changes.values.get(CLOCK).cloned()]);
                     log.usage.add(completed, changes.time);
                     log.jobs.front_mut().into_iter().for_each(Job::written);
+                    for (group, sequence, how) in changes.settled {
+                        outbox.settled(&group, sequence, how);
+                    }
                 }
                 _ => {}
             }
@@ -471,7 +505,11 @@ impl Outbox {
             // Another node has written meanwhile, or the history is another one. Nothing that this log knows is valid.
             log.jobs.iter().for_each(|job| self.logs.orders.interrupted(job));
             self.unlink_all(log);
-            *log = Log::new(log.id, log.name.clone());
+            let Log { on_node, changes, .. } =
+                std::mem::replace(log, Log::new(log.id, log.name.clone()));
+            log.on_node = on_node;
+            let settle = |(group, sequence, how)| Action::Settle { group, sequence, how };
+            out.actions.extend(changes.settled.into_iter().map(settle));
         }
 
         log.has_tables = !values.is_empty();
@@ -514,6 +552,7 @@ impl Outbox {
         log.reviewed = Some(cx.now);
         log.follow_subscriptions(cx);
         self.review_loading(log, cx, out);
+        log.review_orphan(cx);
         log.review_probes(cx);
         log.review_trips(cx);
         if log.awaits_upgrade && cx.routes.all_read_envelopes() {
@@ -536,6 +575,7 @@ impl Log {
         Self {
             id,
             name,
+            on_node: None,
             load: Load::All,
             clocks: None,
             has_tables: false,
@@ -561,6 +601,10 @@ impl Log {
             two_trips: Duration::ZERO,
             is_short_of_space: false,
         }
+    }
+
+    fn is_on_node(&self) -> bool {
+        self.on_node.is_some()
     }
 
     /// The log's clock. Like the outbox's, it counts only the time for which a machine has served.
@@ -660,6 +704,10 @@ impl Log {
 
     /// Records the subscriptions to subjects that may be published into this log. Returns whether they have changed.
     fn follow_subscriptions(&mut self, cx: LogContext<'_>) -> bool {
+        if self.is_on_node() {
+            return self.follow_declared(cx.routes);
+        }
+
         let store = &self.name.store;
         let providers = versions(cx.desired, &store.app).flat_map(|app| app.providers.values());
         let own = providers.filter(|spec| spec.outbox.as_ref() == Some(&store.name));
@@ -667,9 +715,20 @@ impl Log {
             ProviderKind::Messaging { subjects } => subjects.as_slice(),
             _ => &[],
         });
-        let first_tokens: BTreeSet<_> = published.map(|pattern| pattern.first_token()).collect();
+        self.follow(Some(&published.cloned().collect::<Vec<_>>()), cx.routes)
+    }
 
-        let subscribed = cx.routes.router().subscriptions.in_mesh().filter(|(_, pattern)| {
+    /// The same for a log on the node. Once its provider is gone, its rows may have any subject.
+    fn follow_declared(&mut self, routes: &dyn Routes) -> bool {
+        self.follow(routes.router().subscriptions.subjects_of(&self.name.store), routes)
+    }
+
+    fn follow(&mut self, published: Option<&[SubjectPattern]>, routes: &dyn Routes) -> bool {
+        let first_tokens: BTreeSet<_> = match published {
+            Some(patterns) => patterns.iter().map(SubjectPattern::first_token).collect(),
+            None => [None].into(),
+        };
+        let subscribed = routes.router().subscriptions.in_mesh().filter(|(_, pattern)| {
             let token = pattern.first_token();
             token.is_none() || first_tokens.contains(&token) || first_tokens.contains(&None)
         });

@@ -6,6 +6,7 @@ mod versions;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{
     AppName, CellName, ComponentId, LabelSelector, LocalName, Subject, SubjectPattern,
 };
@@ -75,7 +76,7 @@ enum Side {
 }
 
 /// The origin of a message, which determines its recipients.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MessageOrigin {
     /// It was published to the mesh's own subjects.
     Mesh,
@@ -310,6 +311,11 @@ impl Subscriptions {
     /// The declared limits of a messaging provider.
     pub(super) fn limits(&self, provider: &ComponentId) -> Option<QueueLimits> {
         self.providers.get(provider).map(|(_, limits)| *limits)
+    }
+
+    /// The mesh's subjects that may be published through `provider`, if it is declared.
+    pub(super) fn subjects_of(&self, provider: &ComponentId) -> Option<&[SubjectPattern]> {
+        self.providers.get(provider).map(|(subjects, _)| subjects.as_slice())
     }
 
     /// The provider whose limits apply to a message, with those that are declared now. A message

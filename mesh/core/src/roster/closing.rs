@@ -111,7 +111,7 @@ pub struct DrainFacts {
     pub stopping: Option<ComponentId>,
     /// A database with messages that are due later.
     pub with_scheduled: Option<ComponentId>,
-    /// A database whose outbox has rows.
+    /// A database whose outbox has rows, or a provider whose log on the node is not read yet.
     pub with_rows: Option<ComponentId>,
     /// Whether messages wait or are parked in its queues.
     pub has_messages: bool,

@@ -1,10 +1,12 @@
-//! Drives the logs of the databases that this node serves.
+//! Drives the logs of the databases that this node serves, and gives orders to all logs.
+
+mod on_node;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use wattle_contracts::provider::{SqlError, SqlReply};
 use wattle_mesh_core::desired_state::DesiredState;
@@ -21,12 +23,15 @@ use crate::config::WallClock;
 /// Interval at which the result of an order is checked.
 const ORDER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The declared apps, and the recorded histories of stores.
+pub type LogState = (Arc<DesiredState>, Arc<EpochDirectory>);
+
 /// The database of a log, and what its node knows.
 pub trait LogHost: Sync {
     /// Runs statements on the database, and returns the result of each.
     fn run(&self, statements: Statements) -> BoxFuture<'_, Result<Vec<SqlReply>, SqlError>>;
-    /// The declared apps, and the recorded histories of stores.
-    fn state(&self) -> (Arc<DesiredState>, Arc<EpochDirectory>);
+    /// What the node knows now.
+    fn state(&self) -> LogState;
 }
 
 /// The log of one database. Dropping it closes the log.
@@ -34,7 +39,6 @@ pub trait LogHost: Sync {
 pub struct OpenLog {
     messenger: Messenger,
     id: LogId,
-    name: LogName,
 }
 
 /// The result of a step of a log.
@@ -77,8 +81,8 @@ impl Drop for Awaited<'_> {
 impl Messenger {
     /// Opens the log of a database that this node serves.
     pub fn open_log(&self, name: LogName) -> OpenLog {
-        let id = self.outbox().0.open_log(name.clone());
-        OpenLog { messenger: self.clone(), id, name }
+        let id = self.outbox().0.open_log(name);
+        OpenLog { messenger: self.clone(), id }
     }
 
     /// Changes whenever an idle log may have a task again.
@@ -119,6 +123,71 @@ impl Messenger {
     }
 }
 
+impl Messenger {
+    /// The next task of a log, or the time until it may have one. A reservation is done when this returns.
+    async fn next_log_task(
+        &self,
+        id: LogId,
+        state: &LogState,
+    ) -> Result<Result<LogTask, Duration>, StoreError> {
+        let mut out = LogOutput::default();
+        let task = self.with_context(state, |outbox, cx| {
+            let task = outbox.next_log_task(id, cx, &mut out);
+            task.ok_or_else(|| outbox.log_wake_at(id, cx).since(cx.now))
+        });
+        self.perform(id, out).await?;
+
+        if let Ok(LogTask::Reserve(below)) = task {
+            self.inner.store.reserve(below).await?;
+            self.outbox().0.reserved(below);
+        }
+        Ok(task)
+    }
+
+    fn with_context<T>(
+        &self,
+        (desired, epochs): &LogState,
+        work: impl FnOnce(&mut Outbox, LogContext<'_>) -> T,
+    ) -> T {
+        let cx = LogContext {
+            now: self.now(),
+            time: self.time(),
+            wall: WallClock::default().now(),
+            desired,
+            epochs,
+            routes: &self.reach(),
+        };
+        work(&mut self.outbox().0, cx)
+    }
+
+    async fn perform(
+        &self,
+        id: LogId,
+        LogOutput { actions, copies, published, skipped, lost }: LogOutput,
+    ) -> Result<(), StoreError> {
+        let store = || self.outbox().0.log_name(id).map(|name| name.store.to_string());
+        if let Some(why) = skipped {
+            tracing::warn!(store = store(), %why, "a message stays in the database's outbox");
+        }
+        for (group, _) in lost {
+            tracing::error!(
+                store = store(), %group,
+                "an inbox has lost messages that are no longer retained: see `wattle message outbox`"
+            );
+        }
+        self.act(actions);
+        self.inner.counters.published.fetch_add(published, Ordering::Relaxed);
+        if copies.is_empty() {
+            return Ok(());
+        }
+
+        let kept = |CopiedMessage { sequence, subject, body, taken, through, groups }| {
+            (sequence, KeptMessage { subject, body, taken, through, groups })
+        };
+        self.store(copies.into_iter().map(kept).collect(), None).await
+    }
+}
+
 impl OpenLog {
     /// Reports that a transaction may have committed.
     pub fn committed(&self) {
@@ -132,72 +201,22 @@ impl OpenLog {
 
     /// Does the next task. After an error, the log pauses by itself.
     pub async fn step(&self, host: &dyn LogHost) -> Result<LogStep, LogError> {
-        let mut out = LogOutput::default();
-        let (task, pause) = self.with_context(host, |outbox, cx| {
-            let task = outbox.next_log_task(self.id, cx, &mut out);
-            let pause = task.is_none().then(|| outbox.log_wake_at(self.id, cx).since(cx.now));
-            (task, pause.unwrap_or_default())
-        });
-        self.perform(out).await?;
-
-        match task {
-            None => return Ok(LogStep::Idle(pause)),
-            Some(LogTask::Reserve(below)) => {
-                self.messenger.inner.store.reserve(below).await?;
-                self.messenger.outbox().0.reserved(below);
-            }
-            Some(LogTask::Run(statements)) => {
+        let Self { messenger, id } = self;
+        match messenger.next_log_task(*id, &host.state()).await? {
+            Err(pause) => return Ok(LogStep::Idle(pause)),
+            Ok(LogTask::Run(statements)) => {
                 let (result, mut out) = (host.run(statements).await, LogOutput::default());
-                let done = self.with_context(host, |outbox, cx| {
-                    outbox.log_task_done(self.id, result, cx, &mut out)
+                let done = messenger.with_context(&host.state(), |outbox, cx| {
+                    outbox.log_task_done(*id, result, cx, &mut out)
                 });
-                let performed = self.perform(out).await;
-                self.messenger.inner.wake.notify_one();
+                let performed = messenger.perform(*id, out).await;
+                messenger.inner.wake.notify_one();
                 done?;
                 performed?;
             }
+            Ok(LogTask::Reserve(_) | LogTask::OnNode(_)) => {}
         }
         Ok(LogStep::Worked)
-    }
-
-    fn with_context<T>(
-        &self,
-        host: &dyn LogHost,
-        work: impl FnOnce(&mut Outbox, LogContext<'_>) -> T,
-    ) -> T {
-        let (desired, epochs) = host.state();
-        let cx = LogContext {
-            now: self.messenger.now(),
-            time: self.messenger.time(),
-            wall: WallClock::default().now(),
-            desired: &desired,
-            epochs: &epochs,
-            routes: &self.messenger.reach(),
-        };
-        work(&mut self.messenger.outbox().0, cx)
-    }
-
-    async fn perform(
-        &self,
-        LogOutput { actions, copies, published, skipped, lost }: LogOutput,
-    ) -> Result<(), StoreError> {
-        let store = &self.name.store;
-        if let Some(why) = skipped {
-            tracing::warn!(%store, %why, "a message stays in the database's outbox");
-        }
-        for (group, _) in lost {
-            tracing::error!(
-                %store, %group,
-                "an inbox has lost messages that are no longer retained: see `wattle message outbox`"
-            );
-        }
-        self.messenger.act(actions);
-        self.messenger.inner.counters.published.fetch_add(published, Ordering::Relaxed);
-
-        let store = |CopiedMessage { sequence, subject, body, taken, through, groups }| {
-            self.messenger.store(sequence, KeptMessage { subject, body, taken, through, groups })
-        };
-        join_all(copies.into_iter().map(store)).await.into_iter().collect()
     }
 }
 

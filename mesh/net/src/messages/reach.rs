@@ -91,9 +91,12 @@ impl Routes for ReachNow {
         self.router().checked_recipients(from, subject, &*self.view, self.view.is_partial)
     }
 
-    /// A log needs 0.3 on all nodes, so one that seems older has only not reported its version yet.
     fn all_read_envelopes(&self) -> bool {
-        self.view.nodes.values().all(|node| !(RELEASE_0_3..RELEASE_0_4).contains(&node.reads))
+        self.view.nodes.values().all(|node| {
+            // Until a node has reported its version, it seems to run the oldest release.
+            let is_unknown = node.reads < RELEASE_0_3 && node.about.version.is_empty();
+            is_unknown || node.reads >= RELEASE_0_4
+        })
     }
 }
 

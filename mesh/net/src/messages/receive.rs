@@ -154,7 +154,7 @@ impl Messenger {
             let is_question = arrival.is_question();
             let site = arrival.log.as_ref().and_then(|log| log.site.clone()).or(site.clone());
             let subject = handling.subject().clone();
-            let id = Some(arrival.stamp.id);
+            let id = Some(arrival.stamp.shown_id(id.publisher));
             let message = DeliveredMessage {
                 subject,
                 body,

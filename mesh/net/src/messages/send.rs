@@ -15,8 +15,8 @@ use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
     Action, Bodies, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
-    MAX_DELIVERED_BODY, Pass, QUESTION_TIMEOUT, SendOutcome, Sending, Settled, Unfit,
-    WRAPPED_DELIVERY_FUNCTION, check_delivery,
+    LogName, MAX_DELIVERED_BODY, Order, Pass, QUESTION_TIMEOUT, SendOutcome, Sending, Settled,
+    Unfit, WRAPPED_DELIVERY_FUNCTION, check_delivery,
 };
 
 use super::Messenger;
@@ -85,6 +85,7 @@ impl Messenger {
                 }
             }
         }
+        self.settle_in_logs(&mut settled);
         if !settled.is_empty() {
             let messenger = self.clone();
             tokio::spawn(async move { messenger.settle(settled).await });
@@ -109,8 +110,29 @@ impl Messenger {
         }
     }
 
+    /// See [`Outbox::settle_in_logs`](wattle_mesh_core::outbox::Outbox::settle_in_logs).
+    fn settle_in_logs(&self, settled: &mut Vec<(Group, u64, Settled)>) -> Vec<LogName> {
+        if settled.is_empty() {
+            return Vec::new();
+        }
+        let logs = self.outbox().0.settle_in_logs(settled);
+        if !logs.is_empty() {
+            self.inner.logs_changed.send_replace(());
+        }
+        logs
+    }
+
     /// Persists settled messages, retrying until the disk accepts the write.
-    pub(super) async fn settle(&self, settled: Vec<(Group, u64, Settled)>) {
+    pub(super) async fn settle(&self, mut settled: Vec<(Group, u64, Settled)>) {
+        let logs = self.settle_in_logs(&mut settled);
+        if !logs.is_empty() {
+            // It can't fail, since a log on the node is never closed.
+            _ = self.order_in(&Order::Record, &logs, Duration::MAX).await;
+        }
+        if settled.is_empty() {
+            return;
+        }
+
         while let Err(error) = self.inner.store.settle(settled.clone()).await {
             tracing::warn!(%error, "failed to save settled messages; retrying");
             tokio::time::sleep(DISK_RETRY_DELAY).await;
@@ -217,8 +239,8 @@ impl Messenger {
     /// Loads the bodies of the first messages, which are `most` at most. Without any, the reply is that of the delivery.
     async fn bodies(&self, sending: &Sending, most: usize) -> Result<Vec<Vec<u8>>, DeliveryReply> {
         let place = self.outbox().0.bodies(sending);
-        let count = match place {
-            Bodies::OnDisk(count) => count.min(most),
+        let sequences = match place {
+            Bodies::OnDisk(sequences) => sequences,
             Bodies::Ready(bodies) => return Ok(bodies),
             Bodies::InLog(query) => {
                 let result = self.inner.handler.read_log(&query.log, query.statement.clone()).await;
@@ -227,8 +249,7 @@ impl Messenger {
         };
 
         let failed = |why| DeliveryReply { handled: 0, stopped: Some(DeliveryStop::Failed(why)) };
-        let bodies =
-            self.inner.store.bodies(sending.sequences.get(..count).unwrap_or_default()).await;
+        let bodies = self.inner.store.bodies(sequences.get(..most).unwrap_or(&sequences)).await;
         let bodies = bodies.map_err(|error| failed(error.to_string()))?;
         let found: Vec<Vec<u8>> = bodies.into_iter().map_while(|body| body).collect();
         if found.is_empty() {

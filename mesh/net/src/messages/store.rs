@@ -11,10 +11,11 @@ use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Group, MessageId, MessageRequestError, RequestFailure};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_mesh_core::outbox::{
-    Arrival, ClockNote, LogName, Origin, OutboxTime, PublishedThrough, Remembered, Settled,
-    StoredGroup, StoredMessage, StreamRow,
+    Arrival, ClockNote, LogName, NodeReply, NodeTask, Origin, OutboxTime, PublishedThrough,
+    Remembered, Settled, StoredGroup, StoredMessage, StreamRow,
 };
 
+use super::LogState;
 use crate::StoreError;
 
 /// A durable message as it is written to disk.
@@ -52,6 +53,8 @@ pub struct StoredMessages {
     pub handled_runs: Vec<(Group, NodeId, RangeInclusive<u64>)>,
     /// The values of the rows about streams that cross an air gap.
     pub streams: Vec<Vec<u8>>,
+    /// The providers that have a log on this node. `None` if the storage keeps no logs.
+    pub logs: Option<Vec<ComponentId>>,
 }
 
 /// Persistent storage for messages. A completed write survives a crash, and writes become durable
@@ -71,7 +74,26 @@ pub trait MessageStore: Send + Sync + 'static {
     fn reserve(&self, below: u64) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Stores a message under a new sequence number.
-    fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.keep_all(vec![(sequence, message)], None)
+    }
+
+    /// Stores messages under new sequence numbers, and a `row` of a log, in one write. A message without groups has only its body.
+    fn keep_all(
+        &self,
+        messages: Vec<(u64, KeptMessage)>,
+        row: Option<(String, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), StoreError>>;
+
+    /// Runs a task of a log on this node, and stores its changes. The default implementation has no logs.
+    fn run_in_log(&self, _task: NodeTask) -> BoxFuture<'_, Result<NodeReply, StoreError>> {
+        Box::pin(async { Err(StoreError("this node keeps no logs".into())) })
+    }
+
+    /// Whether the disk has no room for new messages.
+    fn is_full(&self) -> bool {
+        false
+    }
 
     /// Stores messages from a bundle under new sequence numbers, and a row, in one write.
     fn keep_carried(
@@ -153,6 +175,11 @@ pub trait MessageHandler: Send + Sync + 'static {
         component: &'a ComponentId,
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>>;
+
+    /// What the logs on this node need to know. `None` if the node is stopping, and in the default implementation.
+    fn log_state(&self) -> Option<LogState> {
+        None
+    }
 
     /// Runs a query on the database of an open log. The default implementation has none.
     fn read_log<'a>(

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryFutureExt as _};
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::Subject;
-use wattle_contracts::message::{MAX_BODY, Stamp};
+use wattle_contracts::message::Stamp;
 use wattle_mesh_core::outbox::{PublishedFrom, Unfit};
 
 use super::counts::one_more;
@@ -23,11 +23,9 @@ impl Messenger {
         trace: TraceContext,
     ) -> Result<BoxFuture<'static, Result<(), MeshPublishError>>, MeshPublishError> {
         let size = body.len();
-        let keep = |unfit: Option<Unfit>| {
-            if unfit.is_none() && size <= MAX_BODY {
-                return Ok(self.keep(from, subject, body.to_vec(), trace)?.map_ok(drop).boxed());
-            }
-            self.keep_unusual(from, subject, body.to_vec(), unfit, trace)
+        let keep = |unfit: Option<Unfit>| match unfit {
+            Some(why) => self.keep_unfit(from, subject, body.to_vec(), why, trace),
+            None => Ok(self.keep_any(from, subject, body.to_vec(), trace)?.map_ok(drop).boxed()),
         };
 
         let limit = self.subscriptions().max_body_from_broker();
@@ -44,13 +42,13 @@ impl Messenger {
         }
     }
 
-    /// Accepts a message whatever its size, and parks it if it is `unfit`.
-    fn keep_unusual(
+    /// Accepts a message whatever its size, and parks it.
+    fn keep_unfit(
         &self,
         from: &PublishedFrom,
         subject: &Subject,
         body: Vec<u8>,
-        unfit: Option<Unfit>,
+        why: Unfit,
         trace: TraceContext,
     ) -> Result<BoxFuture<'static, Result<(), MeshPublishError>>, MeshPublishError> {
         let reach = self.reach();
@@ -65,42 +63,36 @@ impl Messenger {
         through = reach.subscriptions.limits_for(through, subject, &groups, &self.inner.config);
         let accepted = {
             let outbox = &mut self.outbox().0;
-            if unfit.is_some() {
-                through = through.map(|through| outbox.unfit_space(&through));
-                outbox.accept_unfit(taken, subject, body.len(), &groups, through.as_ref())
-            } else {
-                outbox.publish(taken, subject, body.len(), &groups, through.as_ref())
-            }
+            through = through.map(|through| outbox.unfit_space(&through));
+            outbox.accept_unfit(taken, subject, body.len(), &groups, through.as_ref())
         };
         let sequence = accepted.map_err(MeshPublishError::Full)?;
         self.inner.traces.keep(sequence, trace);
 
         let kept = KeptMessage { subject: subject.clone(), body, taken, through, groups };
         // Spawned, so that a cancelled caller can't leave a message that is neither stored nor discarded.
-        let write = tokio::spawn(self.clone().store_unusual(sequence, kept, unfit));
+        let write = tokio::spawn(self.clone().store_unfit(sequence, kept, why));
         Ok(Box::pin(async move {
             let stopped = |error| Err(StoreError(format!("{error}")));
             write.await.unwrap_or_else(stopped).map_err(MeshPublishError::Disk)
         }))
     }
 
-    async fn store_unusual(
+    async fn store_unfit(
         self,
         sequence: u64,
         message: KeptMessage,
-        unfit: Option<Unfit>,
+        why: Unfit,
     ) -> Result<(), StoreError> {
         let subject = message.subject.clone();
         let written = self.inner.store.keep(sequence, message).await;
-        if written.is_ok() {
-            one_more(&self.inner.counters.published);
-        }
 
-        let Some(why) = unfit.filter(|_| written.is_ok()) else {
-            self.outbox().0.written(sequence, written.is_ok());
+        if written.is_err() {
+            self.outbox().0.written(sequence, false);
             self.inner.wake.notify_one();
             return written;
-        };
+        }
+        one_more(&self.inner.counters.published);
         let parked = self.outbox().0.written_unfit(sequence, &why);
         for (group, ..) in &parked {
             one_more(&self.inner.counters.parked);

@@ -14,7 +14,7 @@ use wattle_contracts::message::MessageRequestError;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_mesh_core::outbox::request::handler_failure;
 use wattle_mesh_core::outbox::{LogName, inbox_entry};
-use wattle_mesh_net::{DeliveredMessage, MessageHandler};
+use wattle_mesh_net::{DeliveredMessage, LogState, MessageHandler};
 use wattle_node_local::timestamp;
 use wattle_runtime::{CallContext, IncomingMessage, ReplySlot};
 
@@ -42,6 +42,12 @@ impl MessageHandler for LocalHandlers {
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(self.deliver(component, message, None))
+    }
+
+    fn log_state(&self) -> Option<LogState> {
+        let router = self.router.upgrade()?;
+        // A log must not take an app for removed because its declaration has not been read yet.
+        Some((router.refresher.fresh_desired_state(), router.providers.replicas().epochs()))
     }
 
     fn read_log<'a>(

@@ -13,10 +13,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
-use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::outbox::{LogName, Statements, log_stores};
-use wattle_mesh_core::stores::EpochDirectory;
-use wattle_mesh_net::{LogError, LogHost, LogStep, Mesh, Messenger, OpenLog};
+use wattle_mesh_net::{LogError, LogHost, LogState, LogStep, Mesh, Messenger, OpenLog};
 use wattle_node_base::pace::Pace;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, open_databases};
@@ -245,7 +244,7 @@ impl LogHost for LogDatabase {
         Box::pin(self.providers.run_in_log(&self.name, statements))
     }
 
-    fn state(&self) -> (Arc<DesiredState>, Arc<EpochDirectory>) {
+    fn state(&self) -> LogState {
         (self.providers.state.desired(), self.providers.replicas.epochs())
     }
 }

@@ -3,6 +3,7 @@
 mod extras;
 mod handled;
 mod keeping;
+mod logs;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +20,8 @@ use wattle_contracts::message::Group;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    ClockNote, Epoch, Origin, OutboxTime, Remembered, Settled, StoredGroup, StoredMessage,
-    StreamRow,
+    ClockNote, Epoch, NodeReply, NodeTask, Origin, OutboxTime, Remembered, Settled, StoredGroup,
+    StoredMessage, StreamRow,
 };
 use wattle_mesh_net::{KeptMessage, MessageStore, StoreError, StoredMessages, WallClock};
 
@@ -115,6 +116,7 @@ impl MessageTables {
             }
         }
         all.streams = keeping::streams(&read)?;
+        all.logs = Some(logs::providers(&read)?);
         handled::read(&read, &mut all)?;
         Ok(all)
     }
@@ -140,6 +142,23 @@ impl MessageTables {
             page.iter_mut().try_for_each(|message| extras::read(&extras, message))?;
         }
         Ok(page)
+    }
+
+    /// Reads on a blocking thread.
+    async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: Fn(&Database) -> Result<T> + Send + 'static,
+    {
+        let closed = |_| StoreError("the message store is closed".into());
+        let place = Arc::clone(&self.readers).acquire_owned().await.map_err(closed)?;
+        let database = self.database.clone();
+        let read = move || {
+            let _place = place;
+            Database::read_again(|| read(&database)).map_err(failed)
+        };
+        let broke_off = |error| Err(StoreError(format!("reading messages was aborted: {error}")));
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(broke_off)
     }
 
     async fn write<F>(&self, change: F) -> Result<(), StoreError>
@@ -257,8 +276,13 @@ fn settle_one(
     }
     if found.groups.is_empty() && !extras::is_queued(extras, *sequence)? {
         heads.remove(*sequence)?;
+        let through = extras::provider(extras, *sequence)?;
         extras::remove(extras, *sequence)?;
-        transaction.open_table(BODIES)?.remove(*sequence)?;
+        if !through
+            .map_or(Ok(false), |through| logs::needs_body(transaction, &through, *sequence))?
+        {
+            transaction.open_table(BODIES)?.remove(*sequence)?;
+        }
     } else if group.site.is_none() {
         heads.insert(*sequence, wire::encode(&found)?.as_slice())?;
     }
@@ -286,14 +310,40 @@ impl MessageStore for MessageTables {
         Box::pin(self.write(move |transaction| keeping::reserve(transaction, &set_aside, below)))
     }
 
-    fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn keep_all(
+        &self,
+        messages: Vec<(u64, KeptMessage)>,
+        row: Option<(String, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let (set_aside, room) = (Arc::clone(&self.set_aside), keeping::room(&message));
+            let set_aside = Arc::clone(&self.set_aside);
+            let room = messages.iter().map(|(_, message)| keeping::room(message)).sum();
             let keep = move |transaction: &WriteTransaction| {
-                keeping::insert(transaction, &set_aside, [(sequence, None, message)])
+                let messages = messages.into_iter().map(|(at, one)| (at, None, one));
+                keeping::insert(transaction, &set_aside, messages)?;
+                row.iter().try_for_each(|row| logs::insert(transaction, row))
             };
             self.database.write_with_room(room, keep).await.map_err(failed)
         })
+    }
+
+    fn run_in_log(&self, task: NodeTask) -> BoxFuture<'_, Result<NodeReply, StoreError>> {
+        Box::pin(async move {
+            if !task.is_write() {
+                return self
+                    .read(move |database| logs::read(&database.read()?, task.clone()))
+                    .await;
+            }
+            let written =
+                self.database.write_soon(move |transaction| logs::write(transaction, task));
+            let (reply, freed) = written.await.map_err(failed)?;
+            self.database.deleted(freed);
+            Ok(reply)
+        })
+    }
+
+    fn is_full(&self) -> bool {
+        self.database.check_room(0).is_err()
     }
 
     fn keep_carried(
@@ -320,18 +370,8 @@ impl MessageStore for MessageTables {
         &'a self,
         sequences: &'a [u64],
     ) -> BoxFuture<'a, Result<Vec<Option<Vec<u8>>>, StoreError>> {
-        Box::pin(async move {
-            let closed = |_| StoreError("the message store is closed".into());
-            let place = Arc::clone(&self.readers).acquire_owned().await.map_err(closed)?;
-            let (database, sequences) = (self.database.clone(), sequences.to_vec());
-            let read = move || {
-                let _place = place;
-                Database::read_again(|| bodies(&database, &sequences)).map_err(failed)
-            };
-            let broke_off =
-                |error| Err(StoreError(format!("reading messages was aborted: {error}")));
-            tokio::task::spawn_blocking(read).await.unwrap_or_else(broke_off)
-        })
+        let sequences = sequences.to_vec();
+        Box::pin(self.read(move |database| bodies(database, &sequences)))
     }
 
     fn note_clock(&self, note: ClockNote) -> BoxFuture<'_, Result<(), StoreError>> {

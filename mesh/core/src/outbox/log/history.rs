@@ -96,6 +96,12 @@ impl History {
         is_changed
     }
 
+    /// The groups that take `subject`.
+    pub(super) fn current(&self, subject: &Subject) -> BTreeSet<&Group> {
+        let current = self.entries.iter().filter(|entry| entry.until.is_none());
+        current.filter(|entry| entry.pattern.matches(subject)).map(|entry| &entry.group).collect()
+    }
+
     /// The groups that have never subscribed beside `group`, such as its other names.
     pub(super) fn never_beside(&self, group: &Group) -> BTreeSet<&Group> {
         let own = || self.entries.iter().filter(|entry| entry.group == *group);

@@ -48,6 +48,8 @@ pub(super) struct Link {
     pub(super) is_unsent: bool,
     /// Whether this run has sent it.
     pub(super) was_sent: bool,
+    /// Whether it has had this link since it could first be sent.
+    pub(super) is_followed: bool,
     pub(super) details: Option<Box<LinkDetails>>,
 }
 
@@ -62,8 +64,8 @@ pub(super) struct LinkDetails {
 /// The place of the bodies of a delivery's first messages. The others follow in a later one.
 #[derive(Debug)]
 pub enum Bodies {
-    /// This many are on the node's disk.
-    OnDisk(usize),
+    /// They are on the node's disk, under these sequences.
+    OnDisk(Vec<u64>),
     /// They are at hand.
     Ready(Vec<Vec<u8>>),
     /// They are rows. The driver runs the query, and passes the result to [`Outbox::bodies_read`].
@@ -81,6 +83,28 @@ pub struct BodyQuery {
 }
 
 impl Link {
+    /// The link of a copy that was stored with its row. `since` and `seen` are those of its progress.
+    pub(super) fn of_new_copy(
+        log: LogId,
+        key: RowKey,
+        floor: u64,
+        (since, seen): (u64, UnixMillis),
+    ) -> Self {
+        Self {
+            log,
+            key,
+            floor,
+            since,
+            seen,
+            is_copied: true,
+            is_first: false,
+            is_unsent: true,
+            was_sent: false,
+            is_followed: true,
+            details: None,
+        }
+    }
+
     pub(super) fn stamp(&self) -> Stamp {
         let deadline = self.details.as_ref().and_then(|details| details.deadline);
         Stamp { id: self.key.id(), floor: self.floor, deadline }
@@ -96,7 +120,8 @@ impl Link {
 
     fn waiting(&self, attempts: u32) -> Progress {
         let note: Vec<String> = self.formerly().iter().map(ToString::to_string).collect();
-        let state = if self.is_first { State::Waiting } else { State::Again };
+        let is_first = self.is_first || (self.is_copied && self.is_followed);
+        let state = if is_first { State::Waiting } else { State::Again };
         self.progress(state, attempts, note.join(" "))
     }
 }
@@ -113,6 +138,12 @@ impl Links {
             self.cached += body.len() + CACHE_OVERHEAD;
             self.bodies.insert(sequence, body.clone());
         }
+    }
+
+    /// The lowest position among the rows of `log`.
+    pub(super) fn first_position(&self, log: LogId) -> Option<i64> {
+        let first = self.by_row.range((log, i64::MIN, 0)..).next();
+        first.filter(|(of, ..)| *of == log).map(|(_, position, _)| *position)
     }
 
     fn remove(&mut self, sequence: u64) -> Option<Link> {
@@ -158,9 +189,13 @@ impl Outbox {
         }
 
         let row_of = |sequence| links.get(sequence).filter(|link| !link.is_copied);
-        let first = sequences().next().and_then(row_of);
-        let Some(log) = first.and_then(|link| self.logs.open.get(&link.log)) else {
-            return Bodies::OnDisk(sequences().take_while(|one| row_of(*one).is_none()).count());
+        let log_of = |link: &Link| self.logs.open.get(&link.log).filter(|log| !log.is_on_node());
+        let Some(log) = sequences().next().and_then(row_of).and_then(log_of) else {
+            let on_disk = sequences().map_while(|sequence| match row_of(sequence) {
+                Some(link) => log_of(link).is_none().then_some(link.key.sequence),
+                None => Some(sequence),
+            });
+            return Bodies::OnDisk(on_disk.collect());
         };
         let rows =
             sequences().map_while(|one| Some((one, row_of(one).filter(|it| it.log == log.id)?)));
@@ -207,7 +242,7 @@ impl Outbox {
             // Until the log knows the inbox, a receiver with one refuses. A copy may have left without an envelope.
             let was_sent = link.was_sent;
             link.was_sent |= position.inbox.is_some();
-            let is_new = link.is_unsent && !was_sent && !link.is_copied;
+            let is_new = link.is_unsent && !was_sent && link.is_followed;
             let needs_bookmark = !is_new && position.inbox.is_some();
             let bookmark =
                 needs_bookmark.then(|| self.logs.links.bookmarks.next(&sending.group)).flatten();
@@ -503,7 +538,7 @@ impl Outbox {
     }
 
     /// Like [`Outbox::linked`], for the last result of the message in `group`.
-    fn detach(&mut self, sequence: u64, group: &Group) -> Option<(&mut Log, &Link)> {
+    pub(super) fn detach(&mut self, sequence: u64, group: &Group) -> Option<(&mut Log, &Link)> {
         self.linked(sequence, group)?;
         self.logs.links.detached.insert((sequence, group.clone()));
         let link = self.logs.links.get(sequence)?;

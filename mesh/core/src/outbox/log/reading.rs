@@ -10,6 +10,7 @@ use wattle_contracts::id::{CellName, ComponentId, LocalName, Subject};
 use wattle_contracts::message::{Address, Group, MAX_BODY, Stamp};
 use wattle_contracts::record::ProviderKind;
 
+use super::entries::Published;
 use super::jobs::may_inherit;
 use super::links::{Link, LinkDetails};
 use super::store::{Part, Progress, Request, Row, Scan, State};
@@ -21,11 +22,15 @@ use crate::outbox::carried::is_parked_across_gap;
 use crate::outbox::transactional::WRITER_DIGITS;
 use crate::outbox::{
     MessageOrigin, Outbox, OutboxTime, PublishedFrom, PublishedThrough, QueueKey, SitePublishError,
+    Subscriptions,
 };
 use crate::time::Time;
 
 /// Number of messages that a queue holds in memory while none of its subjects fails.
 const HELD_AHEAD: usize = 10_000;
+
+/// The limit of a queue that holds all its messages.
+const ALL: usize = usize::MAX;
 
 /// Interval at which skipped rows are read again.
 const SKIPPED_INTERVAL: Duration = Duration::from_secs(30);
@@ -71,7 +76,7 @@ pub(super) struct Reading {
     /// Whether there may be rows after the cursor.
     pub(super) has_news: bool,
     /// Whether the rows after the cursor have committed since this node began to serve.
-    has_caught_up: bool,
+    pub(super) has_caught_up: bool,
     /// The position after which all rows are to be read again.
     wanted: Option<i64>,
     /// The position that a second reading has reached, and whether it is for all queues.
@@ -99,6 +104,8 @@ pub(super) struct Loading {
     needs_copies: Option<bool>,
     /// Whether it may hold messages without copies.
     pub(super) has_uncopied: bool,
+    /// The sequence of the last row that a reading has given a place.
+    last_placed: u64,
     /// One of its messages, if they have lost their subscriber.
     sample: Option<(PublishedFrom, Subject)>,
 }
@@ -124,6 +131,16 @@ impl Reading {
     pub(super) fn start_again(&mut self) {
         self.has_caught_up = false;
         self.read_again_after(0);
+    }
+
+    /// Begins with a log that is known to have no rows.
+    pub(super) fn begin_empty(&mut self) {
+        *self = Self { has_caught_up: true, ..Self::default() };
+    }
+
+    /// Whether it has read all rows up to the cursor, and need not read any again.
+    pub(super) fn is_idle(&self) -> bool {
+        self.has_caught_up && self.wanted.is_none() && self.again.is_none()
     }
 
     pub(super) fn read_again_after(&mut self, position: i64) {
@@ -154,6 +171,22 @@ impl Loading {
         self.is_refilling = false;
     }
 
+    pub(super) fn lacks_rows(&self) -> bool {
+        self.resume.is_some()
+    }
+
+    /// Whether the queue, whose `first` message has this sequence, has all its rows, and each with a copy.
+    pub(super) fn has_only_copies_from(&self, first: Option<u64>) -> bool {
+        let has_uncopied =
+            self.has_uncopied && first.is_some_and(|first| first <= self.last_placed);
+        !self.lacks_rows() && !has_uncopied
+    }
+
+    /// Whether the copy `sequence` would leave before older rows.
+    pub(super) fn would_overtake(&self, sequence: u64) -> bool {
+        self.lacks_rows() || self.last_placed > sequence
+    }
+
     fn takes_rows(&self) -> bool {
         self.resume.is_none() || self.is_refilling
     }
@@ -162,6 +195,14 @@ impl Loading {
 impl Log {
     /// Decodes and checks a row, which the app may have written by itself.
     pub(super) fn check(&self, row: &Row, cx: LogContext<'_>) -> Option<Checked> {
+        if let Some(Published { origin, site, subject, limits }) = row.published.clone() {
+            let provider = self.name.store.clone();
+            let limits = cx.routes.router().subscriptions.limits(&provider).unwrap_or(limits);
+            let through = PublishedThrough { provider: provider.clone(), limits, relayed: None };
+            let from = PublishedFrom { origin, site, to: None, through: Some(through) };
+            return Some(Checked { from, subject, provider });
+        }
+
         let ComponentId { app, name: store } = &self.name.store;
         let name: LocalName = row.provider.parse().ok()?;
         let subject: Subject = row.subject.parse().ok()?;
@@ -203,6 +244,21 @@ impl Log {
             since: self.clock(cx.time),
             seen: row.seen().unwrap_or(cx.wall),
         }
+    }
+
+    /// The queues in which a new message for `recipients` waits for its former subscribers.
+    pub(super) fn bereft_queues(
+        &self,
+        subject: &Subject,
+        recipients: &BTreeSet<Group>,
+        subscriptions: &Subscriptions,
+    ) -> Vec<Group> {
+        // A group that was removed beside others was removed on purpose. One that is still there may have a typing error.
+        let waits = |group: &&Group| {
+            (recipients.is_empty() || subscriptions.component(group).is_some())
+                && !recipients.iter().any(|queue| group.includes(queue))
+        };
+        self.history.bereft(subject).into_iter().filter(waits).map(bereft_queue).collect()
     }
 
     /// Changes the progress of `row` in `queue`.
@@ -335,8 +391,8 @@ impl Outbox {
     /// Whether `queue` holds less than the `part`th of what it may. Behind a failing subject, it looks further for others.
     fn has_room(&self, queue: &Group, loading: &Loading, part: usize) -> bool {
         self.queues.get(&QueueKey::own(queue.clone())).is_none_or(|queue| {
-            let limit =
-                if queue.is_failing() { loading.limit } else { loading.limit.min(HELD_AHEAD) };
+            let looks_further = queue.is_failing() || loading.limit == ALL;
+            let limit = if looks_further { loading.limit } else { loading.limit.min(HELD_AHEAD) };
             queue.len() < limit.max(1).div_ceil(part)
         })
     }
@@ -413,15 +469,16 @@ impl Outbox {
         let was_copied = self.link_copies(log, &mut row, &checked, cx, out);
         // The successor of a copy's group gets the message before it can be taken to have handled it.
         self.reroute(log, &mut row, &checked, cx, out);
-        if is_new {
+        // On the node, a copy has all the queues of its row.
+        if is_new && !(was_copied && log.is_on_node()) {
             let routed = self.route(log, &mut row, &checked, was_copied, cx);
             routed.map_err(|why| SkippedRow::Site(position, why))?;
         }
 
         let is_unsent = is_new && log.reading.has_caught_up && position > log.reading.cursor;
         let sorted = self.sort_queues(log, &row, &checked, (is_recorded, is_unsent), cx);
-        out.published +=
-            u64::from(is_new && !was_copied && sorted.keys().all(|kind| !kind.is_copied));
+        let is_counted = was_copied || log.is_on_node() || sorted.keys().any(|kind| kind.is_copied);
+        out.published += u64::from(is_new && !is_counted);
         for (kind, queues) in sorted {
             self.place(log, (&row, &checked), (kind, is_unsent), queues, cx, out);
         }
@@ -441,14 +498,7 @@ impl Outbox {
         let subscriptions = cx.routes.router().subscriptions;
         let mut queues = checked.recipients(cx)?;
         if from.origin == MessageOrigin::Mesh && !was_copied {
-            // A group that was removed beside others was removed on purpose. One that is still there may have a typing error.
-            let waits = |group: &&Group| {
-                (queues.is_empty() || subscriptions.component(group).is_some())
-                    && !queues.iter().any(|queue| group.includes(queue))
-            };
-            let bereft: Vec<Group> =
-                log.history.bereft(subject).into_iter().filter(waits).map(bereft_queue).collect();
-            queues.extend(bereft);
+            queues.extend(log.bereft_queues(subject, &queues, subscriptions));
         }
 
         for queue in queues {
@@ -533,6 +583,8 @@ impl Outbox {
     ) -> BTreeMap<Kind, Vec<Group>> {
         let limit = checked.from.through.as_ref().and_then(|through| through.limits.max_messages);
         let limit = limit.map_or(self.config.max_messages, |most| most as usize);
+        // A log on the node is within the limits of its queues, which can count only the messages that they hold.
+        let limit = if log.is_on_node() { ALL } else { limit };
         let position = row.key.position;
         let is_counted = position <= log.reading.counted;
 
@@ -572,11 +624,12 @@ impl Outbox {
                 loading.left_out += usize::from(!is_counted);
                 continue;
             }
-            let is_copied = needs_copy || copies_all;
+            let is_copied = (needs_copy || copies_all) && row.has_body();
             // An app that writes rows by itself may use an id again.
             let writer = &row.key.writer.name;
-            let is_of_node = writer.len() == WRITER_DIGITS
-                && writer.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let is_of_node = log.is_on_node()
+                || (writer.len() == WRITER_DIGITS
+                    && writer.bytes().all(|byte| byte.is_ascii_hexdigit()));
             let kind = Kind {
                 is_copied,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
@@ -607,8 +660,13 @@ impl Outbox {
         let taken = OutboxTime(cx.time.0.saturating_sub(age));
         let groups: BTreeSet<Group> = queues.iter().cloned().collect();
         let link = link_of(log, row, checked, first, cx);
-        let mut link =
-            Link { is_copied: kind.is_copied, is_first: kind.is_first, is_unsent, ..link };
+        let mut link = Link {
+            is_copied: kind.is_copied,
+            is_first: kind.is_first,
+            is_unsent,
+            is_followed: !kind.is_copied,
+            ..link
+        };
         if !kind.formerly.is_empty() {
             link.details.get_or_insert_default().formerly = kind.formerly;
         }
@@ -617,8 +675,14 @@ impl Outbox {
         let sequence = if kind.is_copied {
             self.copy(&link.stamp(), (row, checked), taken, groups, out)
         } else {
-            let account = self.space.carried_account(through);
-            Some(self.accept(taken, account, subject, row.body.len(), groups))
+            // Only a first delivery from the node's disk takes room from new messages.
+            let account = if log.is_on_node() && first.state != State::Again {
+                self.space.account(through)
+            } else {
+                self.space.carried_account(through)
+            };
+            let size = usize::try_from(row.size).unwrap_or(usize::MAX);
+            Some(self.accept(taken, account, subject, size, groups))
         };
 
         let is_counted = row.key.position <= log.reading.counted;
@@ -633,11 +697,13 @@ impl Outbox {
                 loading.left_out = loading.left_out.saturating_sub(is_counted.into());
             }
             loading.has_uncopied |= !kind.is_copied;
+            loading.last_placed = sequence.unwrap_or(loading.last_placed);
         }
         let Some(sequence) = sequence else { return };
 
         log.deadlines.extend(link.stamp().deadline.map(|deadline| (deadline, sequence)));
-        self.logs.links.insert(sequence, link, (!kind.is_copied).then_some(&row.body));
+        let body = (!kind.is_copied && row.has_body()).then_some(&row.body);
+        self.logs.links.insert(sequence, link, body);
         if !kind.is_copied {
             self.written(sequence, true);
         }
@@ -795,6 +861,7 @@ fn link_of(
         is_first: false,
         is_unsent: false,
         was_sent: false,
+        is_followed: false,
         details: (details != LinkDetails::default()).then(|| Box::new(details)),
     }
 }

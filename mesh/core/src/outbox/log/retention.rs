@@ -47,7 +47,7 @@ pub(super) struct Pruning {
 
 impl Usage {
     /// Counts messages that were completed at `time`.
-    pub(super) fn add(&mut self, completed: Vec<(Class, u64)>, time: u64) {
+    pub(super) fn add(&mut self, completed: impl IntoIterator<Item = (Class, u64)>, time: u64) {
         for (class, size) in completed {
             let first = ClassUsage { first_completed: time, ..ClassUsage::default() };
             let usage = self.classes.entry(class).or_insert(first);
@@ -59,7 +59,7 @@ impl Usage {
 
 impl Pruning {
     /// Deletes `row` if it must go. Returns false from the first that may stay.
-    pub(super) fn visit(&mut self, row: &Row, log: &mut Log) -> bool {
+    pub(super) fn visit(&mut self, row: &Row, log: &mut Log, cx: LogContext<'_>) -> bool {
         let is_old = self.completed_until.is_some_and(|until| row.completed <= until);
         self.is_over |= !is_old && self.excess_messages == 0 && self.excess_bytes == 0;
         if self.is_over {
@@ -69,6 +69,9 @@ impl Pruning {
         self.excess_messages = self.excess_messages.saturating_sub(1);
         self.excess_bytes = self.excess_bytes.saturating_sub(row.size);
         log.changes.pruned.push(row.key.position);
+        if log.is_orphan(cx) {
+            return true;
+        }
         for (queue, progress) in &row.progress {
             let Some(subscriber) = log.subscribers.get_mut(queue) else { continue };
             if progress.state == State::Unclaimed {
@@ -163,6 +166,10 @@ impl Outbox {
     }
 
     fn bounds(&self, log: &Log, class: &Class, cx: LogContext<'_>) -> Bounds {
+        if log.is_orphan(cx) {
+            return Bounds { age: Duration::ZERO, messages: 0, bytes: 0 };
+        }
+
         let name = class.provider.parse().ok();
         let specs = || {
             let apps = versions(cx.desired, &log.name.store.app);

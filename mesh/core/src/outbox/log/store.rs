@@ -1,4 +1,5 @@
-//! What a log asks of its storage. [`tables`](super::tables) translates it into SQL.
+//! What a log asks of its storage. [`tables`](super::tables) translates it into SQL, and [`entries`](super::entries)
+//! runs it on the node's disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::message::{Group, MessageId};
 use wattle_contracts::trust::UnixMillis;
+
+use super::entries::Published;
+use crate::outbox::Settled;
 
 /// A request to the storage of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +52,13 @@ pub(super) enum Part {
     /// The retained messages to which nobody has subscribed.
     Unclaimed,
     All,
+}
+
+impl Part {
+    /// Whether a reading of it follows a change of the subscriptions.
+    pub(super) fn may_be_rerouted(&self) -> bool {
+        matches!(self, Self::Unhandled | Self::Unclaimed)
+    }
 }
 
 /// The retained messages that share their bounds.
@@ -102,6 +113,9 @@ pub(super) struct Row {
     pub(super) provider: String,
     pub(super) site: String,
     pub(super) subject: String,
+    /// Set in a log on the node, in place of `site`.
+    pub(super) published: Option<Published>,
+    /// Empty if it was not read, or is missing.
     pub(super) body: Vec<u8>,
     pub(super) size: u64,
     /// The lowest unhandled sequence of its writer.
@@ -113,6 +127,10 @@ pub(super) struct Row {
 }
 
 impl Row {
+    pub(super) fn has_body(&self) -> bool {
+        self.body.len() as u64 == self.size
+    }
+
     /// The time at which its log first saw it, by the wall clock.
     pub(super) fn seen(&self) -> Option<UnixMillis> {
         self.progress.values().map(|progress| progress.seen).min()
@@ -120,7 +138,7 @@ impl Row {
 }
 
 /// How far a message has come in one queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) state: State,
     /// Number of failures of its handler.
@@ -167,13 +185,18 @@ pub(super) struct Changes {
     /// The positions of retained messages to delete.
     pub(super) pruned: Vec<i64>,
     pub(super) values: BTreeMap<String, String>,
+    /// The results of copies, in a log on the node.
+    pub(super) settled: Vec<(Group, u64, Settled)>,
     /// The log's clock.
     pub(super) time: u64,
 }
 
 impl Changes {
     pub(super) fn is_empty(&self) -> bool {
-        self.progress.is_empty() && self.pruned.is_empty() && self.values.is_empty()
+        self.progress.is_empty()
+            && self.pruned.is_empty()
+            && self.values.is_empty()
+            && self.settled.is_empty()
     }
 
     pub(super) fn set(&mut self, key: &RowKey, queue: Group, progress: Option<Progress>) {
@@ -203,5 +226,6 @@ impl Changes {
         }
         self.pruned.extend(later.pruned);
         self.values.extend(later.values);
+        self.settled.extend(later.settled);
     }
 }

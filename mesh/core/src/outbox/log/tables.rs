@@ -384,6 +384,7 @@ fn read_row(
         provider,
         site,
         subject,
+        published: None,
         body,
         size: size.unsigned_abs(),
         floor: u64::try_from(floor).unwrap_or_default(),

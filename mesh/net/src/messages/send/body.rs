@@ -7,7 +7,7 @@ use crate::StoreError;
 use crate::messages::{ChangeError, Messenger};
 
 impl Messenger {
-    /// The body of `message` as it was published, with its id if it is from a database's outbox.
+    /// The body of `message` as it was published, with its id if it is from a log.
     pub async fn body(
         &self,
         message: &HeldMessage,
@@ -28,6 +28,6 @@ impl Messenger {
         })?;
 
         let (stamp, body) = Stamp::split(bodies.first().ok_or(MessageError::Gone)?);
-        Ok((stamp.map(|stamp| stamp.id), body.to_vec()))
+        Ok((stamp.map(|stamp| stamp.shown_id(self.inner.mesh.first(self.me()))), body.to_vec()))
     }
 }

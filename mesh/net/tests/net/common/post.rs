@@ -87,10 +87,16 @@ impl MessageStore for Shelf {
         Box::pin(async move { Err(StoreError("not in these tests".into())) })
     }
 
-    fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn keep_all(
+        &self,
+        messages: Vec<(u64, KeptMessage)>,
+        _: Option<(String, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let groups = message.groups.iter().map(|group| (group.clone(), None)).collect();
-            self.kept.lock().unwrap().messages.insert(sequence, (message, groups));
+            for (sequence, message) in messages {
+                let groups = message.groups.iter().map(|group| (group.clone(), None)).collect();
+                self.kept.lock().unwrap().messages.insert(sequence, (message, groups));
+            }
             Ok(())
         })
     }

@@ -37,12 +37,16 @@ pub(super) fn insert(
         if sequence >= set_aside.load(Ordering::Relaxed) {
             reserve(transaction, set_aside, sequence.saturating_add(SEQUENCES_PER_RESERVATION))?;
         }
+        bodies.insert(sequence, body.as_slice())?;
+        if groups.is_empty() {
+            continue;
+        }
+
         let (sites, groups): (Vec<_>, Vec<_>) =
             groups.into_iter().partition(|group| group.site.is_some());
         let groups = groups.into_iter().map(|group| (group, None)).collect();
         let head = Head { subject, taken, size: body.len() as u64, groups };
         heads.insert(sequence, wire::encode(&head)?.as_slice())?;
-        bodies.insert(sequence, body.as_slice())?;
         through.iter().try_for_each(|through| extras::set_provider(extras, sequence, through))?;
         origin.iter().try_for_each(|origin| extras::set_origin(extras, sequence, *origin))?;
         sites.iter().try_for_each(|group| extras::set_queue(extras, sequence, group, None))?;

@@ -3,7 +3,7 @@
 use wattle_contracts::message::Group;
 
 use super::{Order, Ticket};
-use crate::outbox::{LogName, Outbox};
+use crate::outbox::{LogId, LogName, Outbox};
 
 /// The numbers of messages that wait or are parked for a group, by where they are stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,6 +20,11 @@ impl Outbox {
     /// The open logs.
     pub fn log_names(&self) -> Vec<LogName> {
         self.logs.open.values().map(|log| log.name.clone()).collect()
+    }
+
+    /// The name of an open log.
+    pub fn log_name(&self, id: LogId) -> Option<&LogName> {
+        self.logs.open.get(&id).map(|log| &log.name)
     }
 
     /// Like [`Outbox::order`], for only these `logs`.
