@@ -2,13 +2,14 @@
 //!
 //! Each level of the name becomes one token, which is [escaped](super::topic_level) if necessary. If the result is too
 //! long or too deep for a subject, its longest tokens are replaced by their digests. The other tokens keep their
-//! places, so the patterns that matched the name on the broker still match.
+//! places, and [`BrokerName::fit`] brings back those that a pattern needs, so the message still finds its subscribers.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use super::subject::{MAX_LENGTH, MAX_TOKENS};
 use super::topic_level::{escape, is_token, token};
-use super::{Digest, Subject};
+use super::{Digest, Subject, SubjectPattern};
 
 /// The start of a token that replaces a part of a name, and the number of hex digits that follow.
 const CUT: &str = "x--cut-";
@@ -49,24 +50,47 @@ impl BrokerName {
         levels.join(&char::from(separator).to_string()).into()
     }
 
+    /// Restores the tokens of a `shortened` subject that `patterns` spell out, and replaces others instead.
+    pub fn fit(shortened: &Subject, patterns: &BTreeSet<SubjectPattern>) -> Subject {
+        let mut tokens: Vec<Cow<'_, str>> = shortened.as_str().split('.').map(Cow::from).collect();
+        let mut needed = BTreeSet::new();
+        for pattern in patterns {
+            let pairs = tokens.iter_mut().zip(pattern.as_str().split('.'));
+            for (index, (token, wanted)) in pairs.enumerate() {
+                if is_token(wanted) && (*token == wanted || *token == cut(wanted)) {
+                    *token = Cow::Borrowed(wanted);
+                    needed.insert(index);
+                }
+            }
+        }
+        shorten(tokens, &needed)
+    }
+
     fn of_tokens(mut tokens: Vec<Cow<'_, str>>) -> Self {
-        let mut is_shortened = tokens.len() > MAX_TOKENS;
-        if is_shortened {
+        let is_shortened = tokens.len() > MAX_TOKENS || length(&tokens) > MAX_LENGTH;
+        if tokens.len() > MAX_TOKENS {
             let rest = tokens.split_off(MAX_TOKENS - 1).join(".");
             tokens.push(cut(&rest).into());
         }
-
-        let mut subject = tokens.join(".");
-        while subject.len() > MAX_LENGTH
-            && let Some(longest) = tokens.iter_mut().max_by_key(|token| token.len())
-        {
-            *longest = cut(longest).into();
-            subject = tokens.join(".");
-            is_shortened = true;
-        }
-
-        Self { subject: Subject::from_valid(&subject), is_shortened }
+        Self { subject: shorten(tokens, &BTreeSet::new()), is_shortened }
     }
+}
+
+/// Replaces the longest tokens until all fit into a subject. Those whose indexes are `needed` are replaced last.
+fn shorten(mut tokens: Vec<Cow<'_, str>>, needed: &BTreeSet<usize>) -> Subject {
+    while length(&tokens) > MAX_LENGTH {
+        let all = tokens.iter_mut().enumerate();
+        let long = all.filter(|(_, token)| token.len() > CUT.len() + CUT_DIGITS);
+        let next = long.max_by_key(|(index, token)| (!needed.contains(index), token.len()));
+        let Some((_, token)) = next else { break };
+        *token = cut(token).into();
+    }
+    Subject::from_valid(&tokens.join("."))
+}
+
+/// The length of the subject of these tokens, in bytes.
+fn length(tokens: &[Cow<'_, str>]) -> usize {
+    tokens.iter().map(|token| token.len()).sum::<usize>() + tokens.len().saturating_sub(1)
 }
 
 fn cut(part: &str) -> String {
@@ -78,7 +102,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::id::SubjectPattern;
 
     #[test]
     fn only_the_invalid_tokens_of_a_dotted_name_are_escaped() {
@@ -107,7 +130,26 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_wildcard_never_becomes_a_token() {
+        let subject: Subject = format!("in.{}", cut("*")).parse().unwrap();
+        assert_eq!(BrokerName::fit(&subject, &BTreeSet::from(["in.*".parse().unwrap()])), subject);
+    }
+
     proptest! {
+        #[test]
+        fn a_fitted_subject_matches_the_patterns_that_spell_out_its_levels(
+            levels in prop::collection::vec("[a-z]{30,50}", 9..=10),
+            spelled in prop::array::uniform2(0..2_usize),
+        ) {
+            let pattern = |index: usize| format!("{}{}.>", "*.".repeat(index), levels[index]);
+            let patterns: BTreeSet<SubjectPattern> =
+                spelled.into_iter().map(|index| pattern(index).parse().unwrap()).collect();
+            let name = BrokerName::of_dotted(&levels.join("."));
+            let fitted = BrokerName::fit(&name.subject, &patterns);
+            prop_assert!(patterns.iter().all(|pattern| pattern.matches(&fitted)), "{}", fitted);
+        }
+
         #[test]
         fn any_name_has_a_valid_subject(
             levels in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..12), 1..20),

@@ -188,6 +188,29 @@ async fn a_durable_message_that_cannot_be_delivered_is_parked_and_holds_up_no_ot
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_name_is_parked_even_if_its_pattern_spells_out_its_longest_level() {
+    let name = "a_long_name_is_parked_even_if_its_pattern_spells_out_its_longest_level";
+    if !programs(name, &["mosquitto", "mosquitto_passwd"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let broker = Mosquitto::start(&mesh, "secret").await;
+    let node = mesh.node("a").start().await;
+    let tenant = "t".repeat(50);
+    let manifest = broker.manifest(&format!("{tenant}.>"), "", "");
+    node.apply(&manifest.write(&mesh, "app.toml").await).await.ok();
+    is_connected(&node, &node).await;
+
+    let topic = format!("{tenant}/{}", vec!["a".repeat(36); 6].join("/"));
+    broker.publish(DURABLE, &[(&*topic, "long")]).await;
+    eventually("it is parked", PATIENCE, async || {
+        let parked = node.verb(["message", "outbox", "parked"]).await.ok();
+        holds(parked.contains(&topic), parked)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_wait_at_the_broker_while_there_is_no_room_to_park_one() {
     let name = "messages_wait_at_the_broker_while_there_is_no_room_to_park_one";
     if !programs(name, &["mosquitto", "mosquitto_passwd"]) {

@@ -68,8 +68,8 @@ impl Client {
                 }) as BoxFuture<'static, ()>
             });
             let BrokerName { subject, is_shortened } = BrokerName::of_dotted(&name);
-            // A program need not implement subject patterns, so filter here.
-            if !patterns.iter().any(|pattern| pattern.matches(&subject)) {
+            // A program need not implement subject patterns, so filter here. The node matches a shortened subject itself.
+            if !patterns.iter().any(|pattern| is_shortened || pattern.matches(&subject)) {
                 // A provider that only publishes would count its own messages.
                 if !patterns.is_empty() {
                     report.dropped(DropReason::Unsubscribed, &name);

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::TraceContext;
-use wattle_contracts::id::{ComponentId, Subject};
+use wattle_contracts::id::{BrokerName, ComponentId, Subject, SubjectPattern};
 use wattle_contracts::message::{Group, LiveMessage, MAX_BODY};
 use wattle_mesh_core::outbox::{Full, MessageOrigin, PublishedFrom, Unfit};
 use wattle_mesh_net::{MeshPublishError, Messenger};
@@ -28,6 +28,8 @@ pub(super) struct Intake {
     pub(super) messenger: Messenger,
     pub(super) tracer: Tracer,
     pub(super) provider: ComponentId,
+    /// The patterns that its subscriptions and bridges ask for.
+    pub(super) patterns: BTreeSet<SubjectPattern>,
     /// The source of its messages, with the site of a per-site broker.
     pub(super) from: PublishedFrom,
     /// The mark of the messages that this mesh's bridges have published.
@@ -147,7 +149,11 @@ impl Intake {
             self.report.dropped(reason, &message.name);
             None
         };
-        let subject = message.subject.clone();
+        let subject = if message.is_shortened {
+            BrokerName::fit(&message.subject, &self.patterns)
+        } else {
+            message.subject.clone()
+        };
         let is_own = message.mark.as_ref() == Some(&self.mark);
         let origin = MessageOrigin::Broker { provider: self.provider.clone(), is_own };
         let from = PublishedFrom { origin, ..self.from.clone() };

@@ -90,6 +90,7 @@ impl Keeper {
             messenger: self.messenger.clone(),
             tracer: self.providers.tracer.clone(),
             provider: provider.clone(),
+            patterns: self.purpose.patterns.clone(),
             from: PublishedFrom {
                 origin: MessageOrigin::Broker { provider: provider.clone(), is_own: false },
                 site: self.purpose.site.clone(),
