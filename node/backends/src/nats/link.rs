@@ -51,8 +51,7 @@ impl NatsLink {
         let Operation::Info(info) = link.read().await? else {
             return Err(failed("the server has not introduced itself"));
         };
-        let info: ServerInfo = serde_json::from_slice(&info).map_err(failed)?;
-        link.max_payload = info.max_payload;
+        let info = link.take_info(&info)?;
 
         if requires_tls || info.tls_required {
             let name = ServerName::try_from(server.host.clone()).map_err(failed)?;
@@ -86,12 +85,19 @@ impl NatsLink {
             "nkey": auth.nkey,
             "sig": auth.signature.map(|signature| URL_SAFE_NO_PAD.encode(signature)),
         });
-        // The server confirms a login only by responding to the ping that follows it.
-        self.write(&[format!("CONNECT {options}\r\n").as_bytes(), &PING[..]].concat()).await?;
+        // The server confirms a login only by responding to the ping that follows it. After that response it announces
+        // the limits of the user's account, which the second ping awaits.
+        let connect = format!("CONNECT {options}\r\n");
+        self.write(&[connect.as_bytes(), &PING[..], &PING[..]].concat()).await?;
 
+        let mut is_confirmed = false;
         loop {
             match self.read().await? {
-                Operation::Pong => return Ok(()),
+                Operation::Pong if is_confirmed => return Ok(()),
+                Operation::Pong => is_confirmed = true,
+                Operation::Info(info) => {
+                    self.take_info(&info)?;
+                }
                 Operation::Ping => self.write(&PONG[..]).await?,
                 Operation::Error(text) if text.eq_ignore_ascii_case(REFUSED_LOGIN) => {
                     return Err(Error::Login(format!(
@@ -99,9 +105,16 @@ impl NatsLink {
                     )));
                 }
                 Operation::Error(text) => return Err(failed(text)),
-                Operation::Info(_) | Operation::Ok | Operation::Message(..) => {}
+                Operation::Ok | Operation::Message(..) => {}
             }
         }
+    }
+
+    /// Parses the server's description, and adopts its limit. The server closes the connection at a larger message.
+    fn take_info(&mut self, json: &[u8]) -> Result<ServerInfo, Error> {
+        let info: ServerInfo = serde_json::from_slice(json).map_err(failed)?;
+        self.max_payload = info.max_payload;
+        Ok(info)
     }
 
     async fn read(&mut self) -> Result<Operation, Error> {

@@ -52,3 +52,21 @@ async fn any_subject_and_any_headers_arrive_live_and_from_a_stream() {
         node.close().await;
     }
 }
+
+#[tokio::test]
+async fn a_body_beyond_the_limit_of_the_account_is_refused_and_ends_no_session() {
+    let config = format!(
+        "{JETSTREAM}\nno_auth_user: admin\naccounts {{ shop {{ jetstream: enabled, limits {{ max_payload: 8192 }}, \
+         users = [{{user: admin, password: admin}}] }} }}"
+    );
+    let Some(server) = Server::start(&config).await else { return };
+    server.admin().await.stream("s", json!({})).await;
+    let broker = server.broker(&[]);
+    let _node = Node::connect(&broker, &[], &[]).await;
+
+    let outcome = broker.publish(durable("s.large", 20_000)).await;
+    let is_refused =
+        matches!(&outcome, Err(NotPublished::Refused(why)) if why.contains("of 8192 bytes"));
+    assert!(is_refused, "{outcome:?}");
+    broker.publish(durable("s.small", 1)).await.unwrap();
+}
