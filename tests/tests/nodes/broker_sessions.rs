@@ -188,6 +188,37 @@ async fn a_durable_message_that_cannot_be_delivered_is_parked_and_holds_up_no_ot
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_body_that_fits_into_no_frame_is_parked_again() {
+    let name = "a_retried_body_that_fits_into_no_frame_is_parked_again";
+    if !programs(name, &["mosquitto", "mosquitto_passwd"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let broker = Mosquitto::start(&mesh, "secret").await;
+    let (a, b) = (mesh.node("a").start().await, mesh.node("b").start().await);
+    meet(&[&a, &b], PATIENCE).await;
+    let manifest = broker.manifest("hall.>", "on = { name = \"a\" }", "on = { name = \"b\" }");
+    a.apply(&manifest.on("provider.book", "b").write(&mesh, "app.toml").await).await.ok();
+    is_connected(&a, &a).await;
+    let is_parked = async |why: &str| {
+        eventually("it is parked", PATIENCE, async || {
+            let parked = a.verb(["message", "outbox", "parked", "--here"]).await.ok();
+            holds(parked.contains(why), parked)
+        })
+        .await;
+    };
+
+    let why = format!("its body has 2000000 bytes, but at most {MAX_DELIVERED_BODY} ");
+    broker.publish(DURABLE, &[("hall/a", &*"x".repeat(2_000_000))]).await;
+    is_parked(&why).await;
+
+    a.verb(["message", "outbox", "retry", "messages", "--here"]).await.ok();
+    broker.publish(DURABLE, &[("hall/a", "after")]).await;
+    is_parked(&format!("rejected: {why}")).await;
+    has(&b, "messages", &["hall.a after"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_name_is_parked_even_if_its_pattern_spells_out_its_longest_level() {
     let name = "a_long_name_is_parked_even_if_its_pattern_spells_out_its_longest_level";
     if !programs(name, &["mosquitto", "mosquitto_passwd"]) {

@@ -188,7 +188,8 @@ impl Messenger {
         }
         // An operator may have retried a broker's message that was parked for its size.
         let size = delivery.messages.first().map_or(0, |(_, body)| body.len());
-        if let Some(why) = Unfit::too_large(size, MAX_DELIVERED_BODY + MAX_WRAPPING) {
+        if size > MAX_DELIVERED_BODY + MAX_WRAPPING {
+            let why = Unfit::TooLarge { size, limit: MAX_DELIVERED_BODY };
             let stopped = Some(DeliveryStop::Failed(Reason::Rejected.with(why)));
             return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
         }
