@@ -4,6 +4,8 @@
 //! values survive a round trip, limits are respected, and nothing unsigned is trusted. The fuzz targets call these
 //! functions, and so do the crates' own tests (`tests/corpus.rs` in each), with the inputs in `corpus/`.
 
+#[cfg(feature = "brokers")]
+pub mod brokers;
 pub mod contracts;
 #[cfg(feature = "mesh")]
 pub mod mesh;

@@ -43,6 +43,15 @@ mod sql;
 mod tls;
 
 pub use self::catalog::is_known_to_0_2;
+#[cfg(feature = "amqp")]
+#[doc(hidden)]
+pub use self::messaging::amqp::fuzzing::{amqp_frames, amqp_urls};
+#[cfg(feature = "mqtt")]
+#[doc(hidden)]
+pub use self::messaging::mqtt::fuzzing::mqtt_messages;
+#[cfg(feature = "nats")]
+#[doc(hidden)]
+pub use self::nats::fuzzing::nats_messages;
 pub use self::registry::{
     Preflight, check_setting, check_site_settings, has_escape, has_vhost_in_url, kind_named,
     kind_of, preflight,

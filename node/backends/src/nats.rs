@@ -7,6 +7,7 @@ pub(crate) mod client;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
 pub(crate) mod error;
+pub(crate) mod fuzzing;
 pub(crate) mod jetstream;
 mod link;
 pub(crate) mod login;

@@ -8,6 +8,7 @@
 mod binding;
 mod deliveries;
 mod error;
+pub(crate) mod fuzzing;
 mod problems;
 mod publisher;
 mod session;

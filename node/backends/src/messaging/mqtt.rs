@@ -10,6 +10,7 @@ mod connection;
 mod decode;
 mod encode;
 mod error;
+pub(crate) mod fuzzing;
 mod history;
 mod inbox;
 mod link;

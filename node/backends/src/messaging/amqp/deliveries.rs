@@ -99,16 +99,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Rewritten<S> {
 }
 
 #[derive(Default)]
-struct Rewriter {
+pub(super) struct Rewriter {
     /// The start of an incomplete frame.
     input: BytesMut,
-    output: BytesMut,
+    pub(super) output: BytesMut,
     /// The routing key of each channel's delivery whose content header comes next.
     keys: HashMap<u16, Vec<u8>>,
 }
 
 impl Rewriter {
-    fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.input.extend_from_slice(bytes);
         while let Some(start) = self.input.first_chunk::<FRAME_START_BYTES>() {
             let mut start = start.as_slice();
