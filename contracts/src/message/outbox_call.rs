@@ -67,7 +67,7 @@ pub enum OutboxPlan {
     Begin(String),
     /// Run statements, in each database that the call concerns.
     Run {
-        /// The id of the message, if one is sent.
+        /// The id of the message, if one is stored.
         id: Option<MessageId>,
         /// The statements.
         steps: Vec<OutboxStep>,

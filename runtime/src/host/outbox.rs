@@ -50,7 +50,8 @@ impl Call {
         Ok(Self { context, actor: Arc::clone(state.actor()), open: state.open_transactions() })
     }
 
-    async fn send(&mut self, request: OutboxRequest) -> Result<MessageId, OutboxError> {
+    /// Sends or schedules a message.
+    async fn store(&mut self, request: OutboxRequest) -> Result<MessageId, OutboxError> {
         let mut plan = self.plan(&request).await?;
         let mut own = None;
         if let OutboxPlan::Begin(database) = plan {
@@ -70,9 +71,10 @@ impl Call {
         Ok(id)
     }
 
-    /// Schedules or cancels a message. Returns whether a row has changed.
-    async fn change(&self, request: OutboxRequest) -> Result<bool, OutboxError> {
-        Ok(self.write(self.steps(&request).await?).await?)
+    /// Returns whether the message was waiting.
+    async fn cancel(&self, key: String) -> Result<bool, OutboxError> {
+        let steps = self.steps(&OutboxRequest::Cancel(key)).await?;
+        Ok(self.write(steps).await?)
     }
 
     async fn outcome(&self, id: MessageId) -> Result<OutcomeReply, OutboxError> {
@@ -163,7 +165,7 @@ impl outbox::Host for StoreData {
         body: Vec<u8>,
     ) -> Outcome<outbox::MessageId> {
         let mut call = Call::of(self)?;
-        let sent = call.send(OutboxRequest::Send { to: to.into(), subject, body }).await;
+        let sent = call.store(OutboxRequest::Send { to: to.into(), subject, body }).await;
         Ok(call.finish(sent).map(|MessageId { publisher, sequence }| outbox::MessageId {
             publisher: publisher.to_string(),
             sequence,
@@ -188,16 +190,16 @@ impl outbox::Host for StoreData {
         body: Vec<u8>,
         to: Option<outbox::Destination>,
     ) -> Outcome<()> {
-        let call = Call::of(self)?;
+        let mut call = Call::of(self)?;
         let (due, to) = (due.into(), to.map(Into::into));
-        let changed = call.change(OutboxRequest::Schedule { key, due, subject, body, to }).await;
-        Ok(call.finish(changed).map(drop))
+        let stored = call.store(OutboxRequest::Schedule { key, due, subject, body, to }).await;
+        Ok(call.finish(stored).map(drop))
     }
 
     async fn cancel(&mut self, key: String) -> Outcome<bool> {
         let call = Call::of(self)?;
-        let changed = call.change(OutboxRequest::Cancel(key)).await;
-        Ok(call.finish(changed))
+        let was_waiting = call.cancel(key).await;
+        Ok(call.finish(was_waiting))
     }
 }
 

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng as _;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlOperation, SqlReply};
-use wattle_mesh_core::outbox::{LaterQueue, LaterStep, LogName, OutboxWriter, log_stores};
+use wattle_mesh_core::outbox::{LaterQueue, LaterStep, LogName, log_stores};
 use wattle_mesh_core::time::Time;
 
 use super::{Cx, Machine, Wake};
@@ -23,8 +22,6 @@ pub(super) struct SimLater {
     queues: BTreeMap<LogName, LaterQueue>,
     /// The earliest wake-up that is requested.
     wakes: Option<Time>,
-    /// Created for the first transaction, so that other apps draw no random number for it.
-    writer: Option<OutboxWriter>,
 }
 
 impl Machine {
@@ -43,8 +40,7 @@ impl Machine {
         for store in stores {
             for database in self.stores.databases(&store) {
                 let key = LogName { store: store.clone(), database };
-                let new = || LaterQueue::new(store.clone(), key.database.clone());
-                let mut queue = before.remove(&key).unwrap_or_else(new);
+                let mut queue = before.remove(&key).unwrap_or_default();
                 let dues = scheduled.iter().filter(|(of, _)| *of == key);
                 dues.for_each(|(_, due)| queue.note(*due));
                 waits.extend(match self.step_later_queue(&key, &mut queue, cx) {
@@ -69,12 +65,11 @@ impl Machine {
         queue: &mut LaterQueue,
         cx: &mut Cx<'_>,
     ) -> Result<(), SqlError> {
-        let unused = OutboxWriter::new(0);
         while let Some(first) = queue.start(cx.wall) {
             let (mut next, mut open) = (Ok(Some(first)), None);
             while let Ok(Some(step)) = next {
                 let result = self.perform_later_step(database, step, &mut open, cx);
-                next = queue.handle(cx.wall, result, self.later.writer.as_ref().unwrap_or(&unused));
+                next = queue.handle(cx.wall, result);
             }
             if let Some(transaction) = open {
                 _ = self.execute_in_log(database, SqlOperation::RollBack(transaction), cx);
@@ -100,7 +95,6 @@ impl Machine {
                 self.execute_in_log(database, operation, cx)
             }
             LaterStep::Begin => {
-                self.later.writer.get_or_insert_with(|| OutboxWriter::new(cx.rng.random()));
                 let reply = self.execute_in_log(database, SqlOperation::Begin, cx)?;
                 if let SqlReply::Begun { transaction, .. } = reply {
                     *open = Some(transaction);

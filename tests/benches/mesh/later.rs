@@ -51,8 +51,8 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     for first in (0..count / BATCH).map(|batch| batch * BATCH + 1) {
         let copy = format!(
             "WITH RECURSIVE n(i) AS (SELECT {first} UNION ALL SELECT i + 1 FROM n LIMIT {BATCH}) \
-             INSERT INTO wattle_outbox_later SELECT NULL, provider, i, due + i, site, subject, body \
-             FROM n, wattle_outbox_later WHERE provider = 'alarms' AND key = 'first'"
+             INSERT INTO wattle_outbox_later SELECT NULL, provider, i, due + i, site, subject, body, \
+             'copy', i FROM n, wattle_outbox_later WHERE provider = 'alarms' AND key = 'first'"
         );
         script(&node, &copy).await?;
     }

@@ -8,6 +8,9 @@
 //!
 //! One transaction deletes the rows and inserts the messages. So a message is published once, whichever node leads, and a
 //! cancellation either precedes that or finds nothing.
+//!
+//! A message gets its id when it is scheduled, so an inbox recognizes it if a restore publishes it again. The log keeps its
+//! writer's floor at or below the rows that still wait here. Otherwise an inbox would take them for duplicates.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,8 +20,8 @@ use wattle_contracts::message::MessageTime;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 use wattle_contracts::trust::UnixMillis;
 
+use super::PublishedFrom;
 use super::transactional::{self, site_column};
-use super::{OutboxWriter, PublishedFrom};
 
 /// Maximum number of messages in one move.
 const MAX_MOVED: usize = 1000;
@@ -29,17 +32,18 @@ const MAX_MOVED_BYTES: i64 = 4 << 20;
 const TABLE: &str = "wattle_outbox_later";
 
 /// `position` orders the messages that are due at the same time.
-const CREATE: &str = "CREATE TABLE IF NOT EXISTS wattle_outbox_later (\
+pub(super) const CREATE: &str = "CREATE TABLE IF NOT EXISTS wattle_outbox_later (\
      position integer PRIMARY KEY, provider text NOT NULL, key text NOT NULL, \
      due integer NOT NULL CHECK (typeof(due) = 'integer'), site text NOT NULL, \
-     subject text NOT NULL, body blob NOT NULL, UNIQUE (provider, key))";
+     subject text NOT NULL, body blob NOT NULL, writer text NOT NULL, sequence integer NOT NULL, \
+     UNIQUE (key, provider), UNIQUE (writer, sequence))";
 const CREATE_INDEX: &str =
     "CREATE INDEX IF NOT EXISTS wattle_outbox_later_due ON wattle_outbox_later (due)";
 
 /// A delay (`$2`) counts from the clock of the serving node, which also decides when the message is due.
 const SCHEDULE: &str = "INSERT OR REPLACE INTO wattle_outbox_later \
-     (due, provider, key, site, subject, body) VALUES \
-     (coalesce($1, CAST(round(unixepoch('subsec') * 1000) AS integer) + $2), $3, $4, $5, $6, $7)";
+     (due, provider, key, site, subject, body, writer, sequence) VALUES \
+     (coalesce($1, CAST(round(unixepoch('subsec') * 1000) AS integer) + $2), $3, $4, $5, $6, $7, $8, $9)";
 const CANCEL: &str = "DELETE FROM wattle_outbox_later WHERE key = $1 AND provider IN";
 
 const EARLIEST: &str = "SELECT min(due) FROM wattle_outbox_later";
@@ -47,9 +51,8 @@ const LIST_DUE: &str =
     "SELECT length(body) FROM wattle_outbox_later WHERE due <= $1 ORDER BY due, position LIMIT $2";
 const COPY_FIRST: &str = "INSERT INTO wattle_outbox \
      (writer, sequence, provider, site, subject, body) \
-     SELECT $1, $2 + row_number() OVER (ORDER BY due, position), provider, site, subject, body \
-     FROM (SELECT * FROM wattle_outbox_later ORDER BY due, position LIMIT $3) \
-     ORDER BY due, position";
+     SELECT writer, sequence, provider, site, subject, body FROM wattle_outbox_later \
+     ORDER BY due, position LIMIT $1 ON CONFLICT DO NOTHING";
 const DELETE_FIRST: &str = "DELETE FROM wattle_outbox_later WHERE position IN \
      (SELECT position FROM wattle_outbox_later ORDER BY due, position LIMIT $1)";
 
@@ -59,8 +62,6 @@ const DELETE_FIRST: &str = "DELETE FROM wattle_outbox_later WHERE position IN \
 /// It rolls back a transaction that is still open then.
 #[derive(Debug)]
 pub struct LaterQueue {
-    store: ComponentId,
-    database: String,
     /// No message is due before this time. `None` if there is no message.
     due: Option<UnixMillis>,
     /// Whether the table may have rows that `due` does not cover.
@@ -94,14 +95,16 @@ enum Phase {
     Committing,
 }
 
+impl Default for LaterQueue {
+    /// A queue that first reads the table.
+    fn default() -> Self {
+        Self { due: None, is_stale: true, phase: Phase::Idle }
+    }
+}
+
 impl LaterQueue {
     /// The delay before the next start, after a step has failed.
     pub const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-    /// Creates the queue of a `database` of `store`, which first reads the table.
-    pub fn new(store: ComponentId, database: String) -> Self {
-        Self { store, database, due: None, is_stale: true, phase: Phase::Idle }
-    }
 
     /// The earliest time at which a row that a component's `statement` writes can be due; `None` if it writes none.
     /// `wall` is the time before its execution.
@@ -170,11 +173,10 @@ impl LaterQueue {
         &mut self,
         wall: UnixMillis,
         result: Result<SqlReply, SqlError>,
-        writer: &OutboxWriter,
     ) -> Result<Option<LaterStep>, SqlError> {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle);
         let was_loading = matches!(phase, Phase::Loading);
-        let next = self.advance(phase, wall, result, writer);
+        let next = self.advance(phase, wall, result);
         match next {
             Err(_) if was_loading => self.reload(),
             Err(_) => self.note(UnixMillis(0)),
@@ -188,7 +190,6 @@ impl LaterQueue {
         phase: Phase,
         wall: UnixMillis,
         result: Result<SqlReply, SqlError>,
-        writer: &OutboxWriter,
     ) -> Result<Option<LaterStep>, SqlError> {
         let (phase, step) = match phase {
             Phase::Idle | Phase::Committing => return succeeded(result).map(|_| None),
@@ -203,7 +204,7 @@ impl LaterQueue {
             }
             Phase::Listing => {
                 let Some(sizes) = integers(result)? else { return Ok(None) };
-                next_of(self.moving(&sizes, writer))
+                next_of(moving(&sizes))
             }
             Phase::Moving(rest) => succeeded(result).map(|_| next_of(rest))?,
             Phase::Reloading => {
@@ -214,34 +215,33 @@ impl LaterQueue {
         self.phase = phase;
         Ok(Some(step))
     }
+}
 
-    /// The statements that move the first of the due messages, whose bodies have these `sizes`.
-    fn moving(&self, sizes: &[i64], writer: &OutboxWriter) -> VecDeque<SqlStatement> {
-        let mut room = MAX_MOVED_BYTES;
-        let fits = |size: &&i64| {
-            let had_room = room > 0;
-            room -= **size;
-            had_room
-        };
-        let count = i64::try_from(sizes.iter().take_while(fits).count()).unwrap_or_default();
-        if count == 0 {
-            return VecDeque::new();
-        }
-
-        let (name, before) = writer.reserve((&self.store, &self.database), count);
-        let copy = vec![SqlValue::Text(name), SqlValue::Integer(before), SqlValue::Integer(count)];
-        VecDeque::from([
-            transactional::create_table(),
-            SqlStatement::change(COPY_FIRST, copy),
-            SqlStatement::change(DELETE_FIRST, vec![SqlValue::Integer(count)]),
-        ])
+/// The statements that move the first of the due messages, whose bodies have these `sizes`.
+fn moving(sizes: &[i64]) -> VecDeque<SqlStatement> {
+    let mut room = MAX_MOVED_BYTES;
+    let fits = |size: &&i64| {
+        let had_room = room > 0;
+        room -= **size;
+        had_room
+    };
+    let count = sizes.iter().take_while(fits).count();
+    if count == 0 {
+        return VecDeque::new();
     }
+
+    VecDeque::from([
+        transactional::create_table(),
+        SqlStatement::change(COPY_FIRST, vec![integer(count)]),
+        SqlStatement::change(DELETE_FIRST, vec![integer(count)]),
+    ])
 }
 
 /// The statements that add or replace the message of `provider` with this `key`.
 pub(super) fn schedule(
     provider: &ComponentId,
     (key, due): (&str, MessageTime),
+    (writer, sequence): (String, i64),
     from: &PublishedFrom,
     subject: &Subject,
     body: &[u8],
@@ -258,6 +258,8 @@ pub(super) fn schedule(
         site_column(from),
         SqlValue::Text(subject.to_string()),
         SqlValue::Blob(body.to_vec()),
+        SqlValue::Text(writer),
+        SqlValue::Integer(sequence),
     ];
     with_table(SqlStatement::change(SCHEDULE, row))
 }
@@ -339,8 +341,7 @@ mod tests {
     #[derive(Clone, Default)]
     struct Tables {
         later: BTreeMap<u8, (u64, usize)>,
-        /// Each message with its sequence.
-        outbox: Vec<(i64, usize)>,
+        outbox: Vec<usize>,
     }
 
     impl Tables {
@@ -361,8 +362,8 @@ mod tests {
                     let due = rows.filter(|(due, ..)| *due <= time_of(*wall).0);
                     found.extend(due.map(|_| vec![Integer(MAX_MOVED_BYTES / 2)]));
                 }
-                (COPY_FIRST, [_, Integer(before), Integer(count)]) => {
-                    self.outbox.extend((before + 1..=before + count).zip(rows.map(|row| row.1)));
+                (COPY_FIRST, [Integer(count)]) => {
+                    self.outbox.extend((0..*count).zip(rows).map(|(_, row)| row.1));
                 }
                 (DELETE_FIRST, [Integer(count)]) => {
                     (0..*count).zip(rows).for_each(|(_, (.., key))| _ = self.later.remove(&key));
@@ -373,17 +374,8 @@ mod tests {
         }
     }
 
-    fn queue() -> LaterQueue {
-        LaterQueue::new("shop/data".parse().unwrap(), "default".into())
-    }
-
     /// Performs the work that is due, of which step number `failing` fails. Returns the number of steps.
-    fn drive(
-        queue: &mut LaterQueue,
-        (tables, writer): (&mut Tables, &OutboxWriter),
-        wall: u64,
-        failing: usize,
-    ) -> usize {
+    fn drive(queue: &mut LaterQueue, tables: &mut Tables, wall: u64, failing: usize) -> usize {
         let (wall, mut steps) = (UnixMillis(wall), 0);
         while let Some(first) = queue.start(wall) {
             let (mut next, mut draft) = (Some(first), tables.clone());
@@ -401,7 +393,7 @@ mod tests {
                 };
                 let lost = SqlError::new(SqlErrorKind::Unavailable, "lost");
                 let result = if steps == failing { Err(lost) } else { Ok(reply) };
-                next = queue.handle(wall, result, writer).unwrap_or(None);
+                next = queue.handle(wall, result).unwrap_or(None);
             }
         }
         steps
@@ -409,7 +401,8 @@ mod tests {
 
     fn scheduling(due: MessageTime) -> Vec<SqlStatement> {
         let (provider, subject) = ("shop/news".parse().unwrap(), "a".parse().unwrap());
-        schedule(&provider, ("key", due), &PublishedFrom::operator(None), &subject, b"")
+        let id = ("writer".into(), 1);
+        schedule(&provider, ("key", due), id, &PublishedFrom::operator(None), &subject, b"")
     }
 
     #[test]
@@ -428,8 +421,9 @@ mod tests {
 
     #[test]
     fn a_message_that_is_scheduled_while_a_move_commits_is_not_forgotten() {
-        let (mut queue, writer, mut tables) = (queue(), OutboxWriter::new(1), Tables::default());
-        drive(&mut queue, (&mut tables, &writer), 0, 0);
+        let mut queue = LaterQueue::default();
+        let mut tables = Tables::default();
+        drive(&mut queue, &mut tables, 0, 0);
         queue.note(UnixMillis(5));
         let mut next = queue.start(UnixMillis(5));
         while let Some(step) = next {
@@ -441,7 +435,7 @@ mod tests {
                     SqlReply::Done
                 }
             };
-            next = queue.handle(UnixMillis(5), Ok(reply), &writer).unwrap();
+            next = queue.handle(UnixMillis(5), Ok(reply)).unwrap();
         }
         assert_eq!(queue.wait(UnixMillis(5)), Some(Duration::from_millis(4)));
     }
@@ -451,7 +445,7 @@ mod tests {
         fn each_message_is_published_once_and_in_order_when_it_is_due(
             events in prop::collection::vec((0..7u8, 0..6u8, 0..60u64, 0..12usize), 0..80),
         ) {
-            let (mut queue, writer) = (queue(), OutboxWriter::new(1));
+            let mut queue = LaterQueue::default();
             let (mut tables, mut wall) = (Tables::default(), 0);
             let mut expected = Tables::default();
             for (number, (event, key, time, failing)) in events.into_iter().enumerate() {
@@ -473,13 +467,11 @@ mod tests {
                 }
                 expected.later.clone_from(&tables.later);
                 let due = expected.in_order().into_iter().filter(|(due, ..)| *due <= wall);
-                expected.outbox.extend(due.map(|(_, number, _)| (0, number)));
+                expected.outbox.extend(due.map(|(_, number, _)| number));
 
-                drive(&mut queue, (&mut tables, &writer), wall, failing);
-                let numbers = |of: &Tables| of.outbox.iter().map(|row| row.1).collect::<Vec<_>>();
-                prop_assert_eq!(numbers(&tables), numbers(&expected));
-                prop_assert!(tables.outbox.is_sorted_by(|one, next| one.0 < next.0));
-                prop_assert_eq!(drive(&mut queue, (&mut tables, &writer), wall, 0), 0);
+                drive(&mut queue, &mut tables, wall, failing);
+                prop_assert_eq!(&tables.outbox, &expected.outbox);
+                prop_assert_eq!(drive(&mut queue, &mut tables, wall, 0), 0);
             }
         }
     }

@@ -11,7 +11,7 @@ use wattle_contracts::provider::{PublishError, SqlError, SqlReply, SqlStatement}
 use wattle_contracts::record::{AccessRequest, Denial};
 use wattle_contracts::trust::UnixMillis;
 
-use super::transactional::{open_on, outbox_of, sql_links};
+use super::transactional::{message_id, open_on, outbox_of, sql_links};
 use super::{
     MessageOrigin, MessageOutcome, OutboxWriter, PublishedFrom, create_log_tables, later,
     outcome_query, read_outcome,
@@ -102,10 +102,7 @@ impl<'a> OutboxCall<'a> {
             OutboxRequest::Send { to, subject, body } => {
                 let mut message = self.message(OutboxRequest::SEND, subject, body)?;
                 message.from.to = Some(self.address(to, self.wall)?);
-                Ok(match message.place.transaction {
-                    Some(_) => PreparedCall::Message(message),
-                    None => PreparedCall::Plan(OutboxPlan::Begin(message.place.database)),
-                })
+                Ok(PreparedCall::storing(message))
             }
             OutboxRequest::Schedule { key, due, subject, body, to } => {
                 let mut message = self.message(OutboxRequest::SCHEDULE, subject, body)?;
@@ -116,7 +113,7 @@ impl<'a> OutboxCall<'a> {
                     self.target(OutboxRequest::SEND, &message.subject)?;
                     message.from.to = Some(self.address(to, due_at)?);
                 }
-                Ok(PreparedCall::Message(message))
+                Ok(PreparedCall::storing(message))
             }
             OutboxRequest::Cancel(key) => {
                 let key = checked_key(key)?;
@@ -250,20 +247,34 @@ impl<'a> OutboxCall<'a> {
     }
 }
 
+impl<'r> PreparedCall<'r> {
+    /// The call that stores `message`, or that first begins the transaction in which it is numbered.
+    fn storing(message: Box<PreparedMessage<'r>>) -> Self {
+        match message.place.transaction {
+            Some(_) => Self::Message(message),
+            None => Self::Plan(OutboxPlan::Begin(message.place.database)),
+        }
+    }
+}
+
 impl PreparedMessage<'_> {
     /// The statements that store the message.
     pub fn stage(self, writer: &OutboxWriter) -> OutboxPlan {
         let Self { from, subject, body, later, provider, place, .. } = self;
         let (id, statements) = match later {
-            Some(when) => (None, later::schedule(&provider, when, &from, &subject, body)),
+            Some(when) => {
+                let number = writer.number_scheduled(&place.store, &place.database);
+                let id = message_id(&place.store.app, &number.0, number.1);
+                (id, later::schedule(&provider, when, number, &from, &subject, body))
+            }
             None => {
                 let database = (&place.store, place.database.as_str());
                 let (id, insert) = writer.insert(database, &provider, &from, &subject, body);
                 // The query for its outcome needs the log's tables, before the log has written anything.
-                (Some(id), create_log_tables().chain(insert).collect())
+                (id, create_log_tables().chain(insert).collect())
             }
         };
-        OutboxPlan::Run { id, steps: vec![place.step(statements)] }
+        OutboxPlan::Run { id: Some(id), steps: vec![place.step(statements)] }
     }
 }
 

@@ -29,12 +29,13 @@ pub(super) const WRITER_DIGITS: usize = 24;
 pub struct OutboxWriter {
     nonce: u128,
     last: AtomicI64,
+    last_scheduled: AtomicI64,
 }
 
 impl OutboxWriter {
     /// Creates a writer. `nonce` must be random.
     pub fn new(nonce: u128) -> Self {
-        Self { nonce, last: AtomicI64::new(0) }
+        Self { nonce, last: AtomicI64::new(0), last_scheduled: AtomicI64::new(0) }
     }
 
     /// Stages an authorized message of `source`, if one of the `databases` with an open transaction belongs to the outbox
@@ -63,8 +64,8 @@ impl OutboxWriter {
         subject: &Subject,
         body: &[u8],
     ) -> (MessageId, Vec<SqlStatement>) {
-        let (writer, before) = self.reserve((store, database), 1);
-        let sequence = before + 1;
+        let writer = self.name(store, database);
+        let sequence = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let id = message_id(&store.app, &writer, sequence);
         let row = vec![
             SqlValue::Text(writer),
@@ -77,17 +78,19 @@ impl OutboxWriter {
         (id, vec![create_table(), SqlStatement::change(INSERT, row)])
     }
 
-    /// Takes `count` sequences for a transaction that is open on `database`. Returns the writer's name there, and the
-    /// sequence before the first.
-    pub(super) fn reserve(
-        &self,
-        (store, database): (&ComponentId, &str),
-        count: i64,
-    ) -> (String, i64) {
-        // A floor covers one table, so each has its own writer.
+    /// The writer and the sequence of a message that is scheduled in a transaction that is open on `database`.
+    ///
+    /// That writer is another one, since its messages are published in the order of their times. The form of its name tells
+    /// the log that an id may come again, as it does after a restore.
+    pub(super) fn number_scheduled(&self, store: &ComponentId, database: &str) -> (String, i64) {
+        let sequence = self.last_scheduled.fetch_add(1, Ordering::Relaxed) + 1;
+        (format!("later-{}", self.name(store, database)), sequence)
+    }
+
+    /// A floor covers one database, so each has its own writer.
+    fn name(&self, store: &ComponentId, database: &str) -> String {
         let table = format!("{} {store} {database}", self.nonce);
-        let name = Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect();
-        (name, self.last.fetch_add(count, Ordering::Relaxed))
+        Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect()
     }
 }
 

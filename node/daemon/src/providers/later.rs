@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -13,7 +11,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::outbox::{LaterQueue, LaterStep, OutboxWriter, log_stores};
+use wattle_mesh_core::outbox::{LaterQueue, LaterStep, log_stores};
 use wattle_mesh_net::WallClock;
 use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, Transaction, is_over};
 
@@ -140,7 +138,6 @@ impl ProviderHost {
                 providers: Arc::clone(self),
                 store: store.clone(),
                 queues: Arc::clone(&queues),
-                writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
             };
             LaterTask { queues, task: tokio::spawn(driver.run()) }
         });
@@ -161,7 +158,7 @@ impl Drop for LaterTask {
 impl Drop for ScheduleWatch<'_> {
     fn drop(&mut self) {
         let queues = self.providers.later_queues(self.store);
-        queues.lock().queue(self.store, &self.database).note(self.due);
+        queues.lock().queue(&self.database).note(self.due);
         queues.changed.notify_one();
     }
 }
@@ -173,18 +170,17 @@ impl Queues {
 }
 
 impl QueuesState {
-    fn queue(&mut self, store: &ComponentId, database: &str) -> &mut LaterQueue {
-        let new = || LaterQueue::new(store.clone(), database.into());
-        self.by_database.entry(database.into()).or_insert_with(new)
+    fn queue(&mut self, database: &str) -> &mut LaterQueue {
+        self.by_database.entry(database.into()).or_default()
     }
 
     /// The names of the queues. If the list is outdated, each of the `databases` gets a queue that reads its table.
-    fn list(&mut self, store: &ComponentId, databases: &dyn Databases) -> Vec<String> {
+    fn list(&mut self, databases: &dyn Databases) -> Vec<String> {
         if !std::mem::replace(&mut self.is_listed, true) {
             let names = databases.names().unwrap_or_default();
             // A read would create a database that was deleted.
             self.by_database.retain(|name, _| names.contains(name));
-            names.iter().for_each(|name| self.queue(store, name).reload());
+            names.iter().for_each(|name| self.queue(name).reload());
         }
         self.by_database.keys().cloned().collect()
     }
@@ -203,7 +199,6 @@ struct LaterDriver {
     providers: Arc<ProviderHost>,
     store: ComponentId,
     queues: Arc<Queues>,
-    writer: OutboxWriter,
 }
 
 impl LaterDriver {
@@ -238,7 +233,7 @@ impl LaterDriver {
     /// Performs the work that is due in each database.
     async fn step(&self) -> Result<(), SqlError> {
         let (databases, _pass) = self.providers.open_served(&self.store).await?;
-        let names = self.queues.lock().list(&self.store, &*databases);
+        let names = self.queues.lock().list(&*databases);
         let mut result = Ok(());
         for name in names {
             result = result.and(self.step_database(&*databases, &name).await);
@@ -250,12 +245,12 @@ impl LaterDriver {
         let clock = WallClock::default();
         let late = |_| SqlError::new(SqlErrorKind::Unavailable, "the database did not respond");
         let mut transaction = None;
-        let mut next = self.queues.lock().queue(&self.store, name).start(clock.now());
+        let mut next = self.queues.lock().queue(name).start(clock.now());
         while let Some(step) = next {
             let performed = self.perform(step, (databases, name), &mut transaction);
             let result = timeout(MAX_TRANSACTION_TIME, performed).await.map_err(late).flatten();
             let mut state = self.queues.lock();
-            next = state.queue(&self.store, name).handle(clock.now(), result, &self.writer)?;
+            next = state.queue(name).handle(clock.now(), result)?;
         }
         Ok(())
     }

@@ -82,6 +82,43 @@ async fn a_restore_brings_back_the_scheduled_messages_of_its_backup() {
     becomes(&node, "plant/data", SCHEDULED, "0").await;
 }
 
+#[tokio::test]
+async fn an_inbox_books_each_message_once_although_its_sender_is_restored() {
+    if !Clock::is_available("an_inbox_books_each_message_once_although_its_sender_is_restored") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let clock = Clock::new(mesh.folder(), "a");
+    let mut node = mesh.node("a").clock(&clock).start().await;
+    let manifest = ManifestText::new(MANIFEST)
+        .with("component = \"desk\"", "component = \"clerk\"")
+        .with("inbox = \"data\"", "inbox = \"books\"")
+        .and("[component.clerk]\nwasm = \"dispatcher.wasm\"\nuses = [\"books\"]\n")
+        .and("[provider.books]\ncontract = \"wattle:sql\"\n");
+    declare(&mesh, &node, manifest).await;
+    node.verb(["sql", "plant/books", CREATE_SEEN]).await.ok();
+    let booked = "SELECT count(*) || ' of ' || count(DISTINCT what) FROM seen";
+
+    // The lowest sequence is due last, and must not fall below what the inbox may forget.
+    run(&node, &schedule("last", DAY)).await;
+    let early = (1..=70).map(|key| schedule(&key.to_string(), if key == 1 { 0 } else { HOUR }));
+    run(&node, &format!("begin; {}; commit", early.collect::<Vec<_>>().join("; "))).await;
+    becomes(&node, "plant/books", booked, "1 of 1").await;
+    becomes(&node, "plant/data", "SELECT count(*) FROM wattle_outbox", "0").await;
+    let backup = mesh.folder().join("data.backup").display().to_string();
+    node.verb(["store", "backup", "plant/data", &backup]).await.ok();
+    node.kill();
+    node.restart().await;
+    clock.set_offset(2 * HOUR);
+    becomes(&node, "plant/books", booked, "70 of 70").await;
+
+    node.verb(["store", "restore", &backup, "plant/data", "--replace"]).await.ok();
+    clock.set_offset(2 * DAY);
+    becomes(&node, "plant/data", SCHEDULED, "0").await;
+    becomes(&node, "plant/data", "SELECT count(*) FROM wattle_outbox", "0").await;
+    becomes(&node, "plant/books", booked, "71 of 71").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_publishes_each_message_once_and_in_order() {
     if !Clock::is_available("the_next_leader_publishes_each_message_once_and_in_order") {
@@ -105,7 +142,7 @@ async fn the_next_leader_publishes_each_message_once_and_in_order() {
     // The statements come from another node, and the rows are in the reverse order of their times.
     let many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 30) \
                 INSERT INTO wattle_outbox_later SELECT NULL, provider, i, due - i, site, subject, \
-                CAST('INSERT INTO seen VALUES (' || (30 - i + 1) || ')' AS blob) \
+                CAST('INSERT INTO seen VALUES (' || (30 - i + 1) || ')' AS blob), 'copy', i \
                 FROM n, wattle_outbox_later WHERE key = '31'";
     let script = format!("begin; {CREATE_SEEN}; {}; {many}; commit", schedule("31", HOUR));
     eventually("the messages are scheduled", PATIENCE, async || {
