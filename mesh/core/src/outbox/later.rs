@@ -15,7 +15,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use wattle_contracts::id::{ComponentId, Subject};
+use wattle_contracts::id::{ComponentId, LocalName, Subject};
 use wattle_contracts::message::MessageTime;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 use wattle_contracts::trust::UnixMillis;
@@ -41,10 +41,10 @@ const CREATE_INDEX: &str =
     "CREATE INDEX IF NOT EXISTS wattle_outbox_later_due ON wattle_outbox_later (due)";
 
 /// A delay (`$2`) counts from the clock of the serving node, which also decides when the message is due.
-const SCHEDULE: &str = "INSERT OR REPLACE INTO wattle_outbox_later \
+const SCHEDULE: &str = "INSERT INTO wattle_outbox_later \
      (due, provider, key, site, subject, body, writer, sequence) VALUES \
      (coalesce($1, CAST(round(unixepoch('subsec') * 1000) AS integer) + $2), $3, $4, $5, $6, $7, $8, $9)";
-const CANCEL: &str = "DELETE FROM wattle_outbox_later WHERE key = $1 AND provider IN";
+const CANCEL: &str = "DELETE FROM wattle_outbox_later WHERE key = $1 AND provider NOT IN";
 
 const EARLIEST: &str = "SELECT min(due) FROM wattle_outbox_later";
 const LIST_DUE: &str =
@@ -237,9 +237,9 @@ fn moving(sizes: &[i64]) -> VecDeque<SqlStatement> {
     ])
 }
 
-/// The statements that add or replace the message of `provider` with this `key`.
+/// The statements that add a message of `provider`. It replaces those with this `key`, except the ones of the `other` providers.
 pub(super) fn schedule(
-    provider: &ComponentId,
+    (provider, other): (&ComponentId, &[LocalName]),
     (key, due): (&str, MessageTime),
     (writer, sequence): (String, i64),
     from: &PublishedFrom,
@@ -261,24 +261,22 @@ pub(super) fn schedule(
         SqlValue::Text(writer),
         SqlValue::Integer(sequence),
     ];
-    with_table(SqlStatement::change(SCHEDULE, row))
+    let mut statements = cancel(other, key);
+    statements.push(SqlStatement::change(SCHEDULE, row));
+    statements
 }
 
-/// The statements that delete the messages of `providers` with this `key`.
-pub(super) fn cancel<'a>(
-    providers: impl Iterator<Item = &'a ComponentId>,
-    key: &str,
-) -> Vec<SqlStatement> {
-    let names = providers.map(|provider| SqlValue::Text(provider.name.to_string()));
+/// The statements that delete the messages with this `key`, except those of the `other` providers. So the messages of a
+/// provider that was renamed can still be cancelled.
+pub(super) fn cancel(other: &[LocalName], key: &str) -> Vec<SqlStatement> {
+    let names = other.iter().map(|name| SqlValue::Text(name.to_string()));
     let parameters: Vec<_> = [SqlValue::Text(key.into())].into_iter().chain(names).collect();
     let list: Vec<_> = (2..=parameters.len()).map(|number| format!("${number}")).collect();
-    with_table(SqlStatement::change(&format!("{CANCEL} ({})", list.join(", ")), parameters))
-}
+    let delete = SqlStatement::change(&format!("{CANCEL} ({})", list.join(", ")), parameters);
 
-/// Precedes `statement` by those that create the table. Its absence would end the caller's transaction.
-fn with_table(statement: SqlStatement) -> Vec<SqlStatement> {
+    // A missing table would end the caller's transaction.
     let create = |text| SqlStatement::change(text, Vec::new());
-    vec![create(CREATE), create(CREATE_INDEX), statement]
+    vec![create(CREATE), create(CREATE_INDEX), delete]
 }
 
 /// The first of the move's remaining `statements`, or else the query that follows them.
@@ -402,7 +400,7 @@ mod tests {
     fn scheduling(due: MessageTime) -> Vec<SqlStatement> {
         let (provider, subject) = ("shop/news".parse().unwrap(), "a".parse().unwrap());
         let id = ("writer".into(), 1);
-        schedule(&provider, ("key", due), id, &PublishedFrom::operator(None), &subject, b"")
+        schedule((&provider, &[]), ("key", due), id, &PublishedFrom::operator(None), &subject, b"")
     }
 
     #[test]
@@ -415,7 +413,7 @@ mod tests {
         assert_eq!(dues(scheduling(MessageTime::At(UnixMillis(7)))), [7]);
         assert_eq!(dues(scheduling(MessageTime::After(Duration::from_secs(2)))), [2100]);
         assert_eq!(dues(own("UPDATE wattle_outbox_later SET due = 0")), [100]);
-        assert!(dues(cancel([&"shop/news".parse().unwrap()].into_iter(), "key")).is_empty());
+        assert!(dues(cancel(&[], "key")).is_empty());
         assert!(dues(own("INSERT INTO sales VALUES (1)")).is_empty());
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{AppName, CellName, ComponentId, ContractId, SiteName, Subject};
+use wattle_contracts::id::{
+    AppName, CellName, ComponentId, ContractId, LocalName, SiteName, Subject,
+};
 use wattle_contracts::message::{
     Address, GroupSite, MessageDestination, MessageId, MessageTime, OutboxError, OutboxPlan,
     OutboxRequest, OutboxStep, OutcomeReply,
@@ -62,6 +64,8 @@ pub struct PreparedMessage<'r> {
     /// The key and the due time of a scheduled message.
     later: Option<(&'r str, MessageTime)>,
     provider: ComponentId,
+    /// The other providers of its app, which have keys of their own.
+    other: Vec<LocalName>,
     place: Place,
 }
 
@@ -108,6 +112,7 @@ impl<'a> OutboxCall<'a> {
                 let mut message = self.message(OutboxRequest::SCHEDULE, subject, body)?;
                 let due_at = checked_time(*due, self.wall)?;
                 message.later = Some((checked_key(key)?, *due));
+                message.other = self.other_providers(&message.place, &[&message.provider]);
                 if let Some(to) = to {
                     // Only `send` lets a component of one site reach another.
                     self.target(OutboxRequest::SEND, &message.subject)?;
@@ -117,8 +122,9 @@ impl<'a> OutboxCall<'a> {
             }
             OutboxRequest::Cancel(key) => {
                 let key = checked_key(key)?;
-                let step = |(place, providers): (Place, Vec<_>)| {
-                    place.step(later::cancel(providers.into_iter(), key))
+                let step = |(place, providers): (Place, Vec<&ComponentId>)| {
+                    let other = self.other_providers(&place, &providers);
+                    place.step(later::cancel(&other, key))
                 };
                 Ok(run(self.outboxes(OutboxRequest::CANCEL)?.into_iter().map(step).collect()))
             }
@@ -154,6 +160,7 @@ impl<'a> OutboxCall<'a> {
             body,
             later: None,
             provider,
+            other: Vec::new(),
             place,
         }))
     }
@@ -203,6 +210,13 @@ impl<'a> OutboxCall<'a> {
             }
         }
         refusal.filter(|_| found.is_empty()).map_or(Ok(found.into_values().collect()), Err)
+    }
+
+    /// The declared providers of the app that has the database `place`, without the `own` ones.
+    fn other_providers(&self, place: &Place, own: &[&ComponentId]) -> Vec<LocalName> {
+        let app = self.desired.app(&place.store.app);
+        let names = app.into_iter().flat_map(|app| app.providers.keys());
+        names.filter(|name| own.iter().all(|provider| provider.name != **name)).cloned().collect()
     }
 
     fn import(&self) -> Result<&'a Import, OutboxError> {
@@ -260,12 +274,12 @@ impl<'r> PreparedCall<'r> {
 impl PreparedMessage<'_> {
     /// The statements that store the message.
     pub fn stage(self, writer: &OutboxWriter) -> OutboxPlan {
-        let Self { from, subject, body, later, provider, place, .. } = self;
+        let Self { from, subject, body, later, provider, other, place, .. } = self;
         let (id, statements) = match later {
             Some(when) => {
                 let number = writer.number_scheduled(&place.store, &place.database);
                 let id = message_id(&place.store.app, &number.0, number.1);
-                (id, later::schedule(&provider, when, number, &from, &subject, body))
+                (id, later::schedule((&provider, &other), when, number, &from, &subject, body))
             }
             None => {
                 let database = (&place.store, place.database.as_str());

@@ -159,6 +159,31 @@ async fn the_next_leader_publishes_each_message_once_and_in_order() {
 }
 
 #[tokio::test]
+async fn the_keys_of_a_renamed_provider_are_still_cancelled_and_replaced() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let manifest = || {
+        ManifestText::new(MANIFEST)
+            .and("[component.other]\nwasm = \"dispatcher.wasm\"\nuses = [\"data\", \"more\"]\n")
+            .and("[provider.more]\ncontract = \"wattle:messaging\"\n")
+            .and("subjects = [\"alarms.>\"]\noutbox = \"data\"\n")
+    };
+    declare(&mesh, &node, manifest()).await;
+    node.sees_running("plant/other", &[&node]).await;
+    let both = format!("{}; {}", schedule("a", DAY), schedule("b", DAY));
+    run(&node, &both).await;
+    try_in(&node, "plant/other", &both).await.unwrap();
+
+    let renamed =
+        manifest().with("provider.alarms", "provider.news").with("\"alarms\"", "\"news\"");
+    node.apply(&renamed.write(&mesh, "plant.toml").await).await.ok();
+    assert_eq!(run(&node, &format!("cancel a; {}", schedule("b", DAY))).await, "true");
+    let keys = "SELECT group_concat(provider || ':' || key, ' ' ORDER BY position) \
+                FROM wattle_outbox_later";
+    becomes(&node, "plant/data", keys, "more:a more:b news:b").await;
+}
+
+#[tokio::test]
 async fn the_simulator_publishes_a_message_unless_it_is_replaced_in_time() {
     let mesh = TestMesh::new().await;
     let manifest = ManifestText::new(MANIFEST).with("inbox = \"data\"", "");
