@@ -82,6 +82,9 @@ pub trait ProviderAccess: Send + Sync {
     /// Lets the failed migrations of `provider` be tried again at once: an operator may have repaired its data.
     fn forget_failed_migrations(&self, provider: &ComponentId);
 
+    /// Has the outbox of `store` look for new and changed rows: an operator has written to its databases.
+    fn reread_outbox(&self, store: &ComponentId);
+
     /// Has the migrations and the outbox of a store whose databases were replaced checked again.
     fn forget_schema(&self, store: &ComponentId);
 

@@ -56,7 +56,7 @@ pub(crate) struct ScheduleWatch<'a> {
 }
 
 impl LaterTasks {
-    /// Reads the tables of `store` again from the next check on, since its databases are replaced or closed.
+    /// Reads the tables of `store` again from the next check on, since its databases are changed, replaced or closed.
     pub(super) fn forget(&self, store: &ComponentId) {
         if let Some(one) = self.lock().get(store) {
             one.queues.lock().is_listed = false;

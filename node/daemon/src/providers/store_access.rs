@@ -94,6 +94,11 @@ impl ProviderAccess for ProviderHost {
         self.migrations.forget_failed(provider);
     }
 
+    fn reread_outbox(&self, store: &ComponentId) {
+        self.later.forget(store);
+        drop(self.watch_commit(store));
+    }
+
     fn close_store(&self, store: &ComponentId) {
         self.backends.retain(|provider| provider != store);
         self.forget_schema(store);

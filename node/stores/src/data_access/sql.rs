@@ -136,6 +136,7 @@ async fn run(
     let lines = execute(&*databases, &query.database, &statements).await?;
     if statements.iter().any(|statement| !statement.keyword().eq_ignore_ascii_case("select")) {
         providers.forget_failed_migrations(provider);
+        providers.reread_outbox(provider);
     }
     Ok(lines)
 }

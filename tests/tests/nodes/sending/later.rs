@@ -184,6 +184,22 @@ async fn the_keys_of_a_renamed_provider_are_still_cancelled_and_replaced() {
 }
 
 #[tokio::test]
+async fn the_rows_that_an_operator_writes_are_noticed() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    declare(&mesh, &node, ManifestText::new(MANIFEST)).await;
+    run(&node, &format!("{}; {}", schedule("a", 0), schedule("b", DAY))).await;
+    has_seen(&node, "a").await;
+
+    node.verb(["sql", "plant/data", "UPDATE wattle_outbox_later SET due = 0"]).await.ok();
+    has_seen(&node, "a b").await;
+    let insert = "INSERT INTO wattle_outbox VALUES (NULL, 'by-hand', 1, 'alarms', '', 'alarms.a', \
+                  CAST('INSERT INTO seen VALUES (3)' AS blob))";
+    node.verb(["sql", "plant/data", insert]).await.ok();
+    has_seen(&node, "a b 3").await;
+}
+
+#[tokio::test]
 async fn the_simulator_publishes_a_message_unless_it_is_replaced_in_time() {
     let mesh = TestMesh::new().await;
     let manifest = ManifestText::new(MANIFEST).with("inbox = \"data\"", "");
