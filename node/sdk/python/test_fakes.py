@@ -36,6 +36,8 @@ class Fakes(unittest.TestCase):
         testing.advance(2)
         self.assertEqual([message.subject for message in testing.published()], ["first", "second"])
         self.assertEqual((messages.cancel("a"), messages.outcome(sent).state), (False, "expired"))
+        [(site, late)] = testing.sent()
+        self.assertEqual(testing.deliver(print, late, site).state, "expired")
 
     def test_a_counter_keeps_its_expiry(self) -> None:
         kv.Bucket().set("count", 1, ttl=2)

@@ -57,8 +57,11 @@ def deliver(handler: Callable[[Message], None], message: Message, origin: str) -
     """Passes a message from the site `origin` to a handler.
 
     The outcome is `handled`, `parked` after a rejection, or `waiting` after any other exception. If the message is one
-    of `sent`, its sender sees that outcome too.
+    of `sent`, its sender sees that outcome too. If it has expired, the handler is not called.
     """
+    found = next((one for one in state.outbox.sent if _lift(one.message).id == message.id), None)
+    if found is not None and isinstance(found.outcome, outbox.MessageOutcome_Expired):
+        return _lift_outcome(found.outcome)
     handling = state.handling = SimpleNamespace(origin=origin, rejection=None)
     case: object = outbox.MessageOutcome_Handled()
     try:
@@ -68,9 +71,8 @@ def deliver(handler: Callable[[Message], None], message: Message, origin: str) -
     state.handling = None
     if handling.rejection is not None:
         case = outbox.MessageOutcome_Parked(handling.rejection)
-    for one in state.outbox.sent:
-        if _lift(one.message).id == message.id:
-            one.outcome = case
+    if found is not None:
+        found.outcome = case
     return _lift_outcome(case)
 
 

@@ -90,13 +90,22 @@ pub fn sent() -> Vec<(String, Message)> {
 }
 
 /// Passes a message from the site `origin` to a handler. The outcome is `Handled`, `Parked` after a rejection, or
-/// `Waiting` after any other error. If the message is one of [`sent`], its sender sees that outcome too.
+/// `Waiting` after any other error. If the message is one of [`sent`], its sender sees that outcome too. If it has
+/// expired, the handler is not called.
 pub fn deliver<E>(
     handler: impl FnOnce(Message) -> Result<(), E>,
     message: Message,
     origin: &str,
 ) -> Outcome {
     let id = message.id.clone();
+    let has_expired = with(|state| {
+        let mut sent = state.outbox.committed.sent.iter();
+        sent.any(|sent| sent.message.id == id && sent.outcome == Outcome::Expired)
+    });
+    if has_expired {
+        return Outcome::Expired;
+    }
+
     with(|state| state.outbox.handling = Some(Handling { origin: origin.into(), rejection: None }));
     let is_handled = handler(message).is_ok();
     with(|state| {

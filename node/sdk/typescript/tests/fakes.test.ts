@@ -46,7 +46,7 @@ test("the messages of the checks have the outcomes that they have on a node", as
   assert.deepEqual(outcomes(), ["malformed parked", "sent handled"]);
 });
 
-test("the clock publishes scheduled messages in order, and expires sent ones", () => {
+test("the clock publishes scheduled messages in order, and expires sent ones", async () => {
   outbox.schedule("b", 3, "second", "");
   outbox.schedule("a", 2, "first", "");
   const id = outbox.send({ site: "north", deadline: 2 }, "a", "");
@@ -55,6 +55,8 @@ test("the clock publishes scheduled messages in order, and expires sent ones", (
   testing.advance(2);
   assert.deepEqual(testing.published().map((message) => message.subject), ["first", "second"]);
   assert.deepEqual([outbox.cancel("a"), outbox.outcome(id)], [false, { state: "expired" }]);
+  const late = testing.sent().map(({ site, message }) => testing.deliver(() => {}, message, site));
+  assert.deepEqual(await Promise.all(late), [{ state: "expired" }]);
   testing.reset();
   assert.throws(() => outbox.cancel("a"), { kind: "no-outbox" });
 });

@@ -54,20 +54,21 @@ export function sent() {
 
 /**
  * Passes a message from the site `origin` to a handler. The outcome is `handled`, `parked` after a rejection, or `waiting` after any
- * other exception. If the message is one of `sent`, its sender sees that outcome too.
+ * other exception. If the message is one of `sent`, its sender sees that outcome too. If it has expired, the handler is not called.
  * @param {(message: import("./handlers.js").Message) => unknown} handler
  * @param {import("./handlers.js").Message} message
  * @param {string} origin
  * @returns {Promise<import("./outbox.js").Outcome>}
  */
 export async function deliver(handler, message, origin) {
+  const found = state.outbox.sent.find((one) => message.id && hasId(one, message.id));
+  if (found?.outcome.tag === "expired") return { state: "expired" };
   /** @type {{ origin: string, rejection?: string }} */
   const handling = (state.handling = { origin });
   const isHandled = await (async () => handler(message))().then(() => true, () => false);
   state.handling = undefined;
   const reason = handling.rejection;
   const tag = reason !== undefined ? "parked" : isHandled ? "handled" : "waiting";
-  const found = state.outbox.sent.find((one) => message.id && hasId(one, message.id));
   if (found) found.outcome = { tag, val: reason };
   return reason === undefined ? { state: tag } : { state: tag, reason };
 }

@@ -95,6 +95,8 @@ fn the_clock_publishes_scheduled_messages_in_order_and_expires_sent_ones() -> Re
     let subjects: Vec<_> = testing::published().into_iter().map(|one| one.subject).collect();
     assert_eq!(subjects, ["first", "second"]);
     assert_eq!(messages::outcome(&id)?, messages::Outcome::Expired);
+    let (site, late) = testing::sent().remove(0);
+    assert_eq!(testing::deliver(on_message, late, &site), messages::Outcome::Expired);
     assert!(!messages::cancel("a")?);
     Ok(())
 }

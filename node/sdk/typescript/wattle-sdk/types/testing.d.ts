@@ -25,7 +25,7 @@ export declare function sent(): {
 }[];
 /**
  * Passes a message from the site `origin` to a handler. The outcome is `handled`, `parked` after a rejection, or `waiting` after any
- * other exception. If the message is one of `sent`, its sender sees that outcome too.
+ * other exception. If the message is one of `sent`, its sender sees that outcome too. If it has expired, the handler is not called.
  * @param {(message: import("./handlers.js").Message) => unknown} handler
  * @param {import("./handlers.js").Message} message
  * @param {string} origin
