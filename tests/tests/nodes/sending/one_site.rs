@@ -130,6 +130,28 @@ async fn a_message_reaches_only_its_site_and_its_sender_learns_the_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_waits_while_its_site_has_no_instance_of_the_subscriber() {
+    let mesh = TestMesh::new().await;
+    let [office, north, south] = chain(&mesh).await;
+    in_office(&office, &format!("schedule-to north key +86400000 {}", command("kept"))).await;
+
+    let typo = ManifestText::new(CHAIN).with("role = \"till\"", "role = \"til\"");
+    let typo = typo.write(&mesh, "chain.toml").await.display().to_string();
+    office.verb(["apply", &typo, "--wait", "0"]).await.ok();
+    eventually("the site has no instance", PATIENCE, async || {
+        let sent = try_in(&office, "chain/office", "begin; send north commands.a; roll-back").await;
+        holds(sent.as_ref().is_err_and(|why| why.contains("nothing at")), &sent)
+    })
+    .await;
+    office.verb(["sql", "chain/books", "UPDATE wattle_outbox_later SET due = 0"]).await.ok();
+    becomes(&office, "chain/books", "SELECT state FROM wattle_outbox_progress", "waiting").await;
+
+    office.apply(&ManifestText::new(CHAIN).write(&mesh, "chain.toml").await).await.ok();
+    becomes(&north, "chain/shop", SEEN, "kept").await;
+    becomes(&south, "chain/shop", "SELECT count(*) FROM seen", "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_closing_of_a_site_waits_for_its_scheduled_messages() {
     let mesh = TestMesh::new().await;
     let till = |name| mesh.node(name).label("cell", "north").label("role", "till");
