@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId, Digest};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest};
 use wattle_contracts::message::{
     InboxEntry, MessageId, MessageRequestError, OutboxError, OutboxPlan, OutboxRequest,
     OutcomeReply, Published, RequestFailure,
@@ -199,14 +199,14 @@ pub trait HostServices: Send + Sync + 'static {
         Box::pin(async { Err(OutboxError::NoOutbox("this host has no outboxes".into())) })
     }
 
-    /// Reads the `result` of a query that [`Self::plan_outbox`] has planned for the outcome of the message `id`.
+    /// Reads the `result` of a query that [`Self::plan_outbox`] has planned for the outcome of `app`'s message `id`.
     fn read_outcome(
         &self,
-        source: &ComponentId,
+        app: &AppName,
         id: MessageId,
         result: Result<SqlReply, SqlError>,
     ) -> Result<OutcomeReply, SqlError> {
-        let _ = (source, id);
+        let _ = (app, id);
         result.map(|_| OutcomeReply::Unknown)
     }
 

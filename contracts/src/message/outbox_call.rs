@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::MessageId;
-use crate::id::ContractId;
+use crate::id::{AppName, ContractId};
 use crate::provider::{PublishError, SqlError, SqlErrorKind, SqlStatement};
 use crate::record::App;
 use crate::trust::UnixMillis;
@@ -79,6 +79,8 @@ pub enum OutboxPlan {
 pub struct OutboxStep {
     /// The name under which the component opens the database.
     pub database: String,
+    /// The app that has the database. The ids of its messages depend on it.
+    pub app: AppName,
     /// The index of the transaction that the call has open on it.
     pub transaction: Option<usize>,
     /// The statements, in order.

@@ -78,7 +78,7 @@ impl Call {
     }
 
     async fn outcome(&self, id: MessageId) -> Result<OutcomeReply, OutboxError> {
-        let Shared { host_services, id: source, .. } = &*self.actor;
+        let host_services = &self.actor.host_services;
         for step in self.steps(&OutboxRequest::Outcome(id)).await? {
             let transaction = self.transaction_of(&step);
             for query in step.statements {
@@ -87,7 +87,7 @@ impl Call {
                     Some(transaction) => transaction.run(&self.context, query.recoverable()).await,
                     None => self.database(&step.database)?.run(&self.context, query).await,
                 };
-                match host_services.read_outcome(source, id, succeeded(result))? {
+                match host_services.read_outcome(&step.app, id, succeeded(result))? {
                     OutcomeReply::Unknown => {}
                     known => return Ok(known),
                 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, NodeId};
 use wattle_contracts::message::{
     MessageId, OutboxError, OutboxPlan, OutboxRequest, OutcomeReply, Published,
 };
@@ -368,11 +368,11 @@ impl HostServices for Shared {
 
     fn read_outcome(
         &self,
-        source: &ComponentId,
+        app: &AppName,
         id: MessageId,
         result: Result<SqlReply, SqlError>,
     ) -> Result<OutcomeReply, SqlError> {
-        outcome_reply(&source.app, id, result)
+        outcome_reply(app, id, result)
     }
 
     /// Real secrets are never used in a simulation: a secret's name serves as its value.

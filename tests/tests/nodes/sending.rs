@@ -100,6 +100,29 @@ async fn a_rejected_message_is_parked_at_once_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn an_app_that_is_linked_to_the_outbox_of_another_learns_its_outcomes() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    declare(&mesh, &node, ManifestText::new(MANIFEST)).await;
+    let guest = ManifestText::new("app = \"guest\"\n[component.c]\nwasm = \"dispatcher.wasm\"\n");
+    node.run(&guest.write(&mesh, "guest.toml").await, "guest/c", &node).await;
+    for (contract, target) in [("wattle:sql", "plant/data"), ("wattle:messaging", "plant/alarms")] {
+        node.verb(["app", "link", "put", "guest/c", contract, target]).await.ok();
+    }
+
+    let send = format!("send default {}", note("sent"));
+    let id = eventually("the links are in force", PATIENCE, async || {
+        try_in(&node, "guest/c", &send).await
+    })
+    .await;
+    eventually("the message is handled", PATIENCE, async || {
+        let outcome = try_in(&node, "guest/c", &format!("outcome {id}")).await?;
+        holds(outcome == "Handled", outcome)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_outbox_needs_a_database_a_link_to_it_and_its_functions() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;

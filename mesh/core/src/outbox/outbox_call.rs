@@ -294,7 +294,8 @@ impl PreparedMessage<'_> {
 
 impl Place {
     fn step(self, statements: Vec<SqlStatement>) -> OutboxStep {
-        OutboxStep { database: self.database, transaction: self.transaction, statements }
+        let Self { store, database, transaction } = self;
+        OutboxStep { database, app: store.app, transaction, statements }
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use wattle_contracts::call::{Encoding, ErrorKind, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId, Digest};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest};
 use wattle_contracts::message::{
     MessageId, MessageRequestError, OutboxError, OutboxPlan, OutboxRequest, OutcomeReply,
     Published, RequestFailure,
@@ -191,11 +191,11 @@ impl HostServices for NodeHostServices {
 
     fn read_outcome(
         &self,
-        source: &ComponentId,
+        app: &AppName,
         id: MessageId,
         result: Result<SqlReply, SqlError>,
     ) -> Result<OutcomeReply, SqlError> {
-        outcome_reply(&source.app, id, result)
+        outcome_reply(app, id, result)
     }
 
     fn reply_address(&self, id: String) -> String {
