@@ -48,8 +48,8 @@ pub(super) struct Link {
     pub(super) is_unsent: bool,
     /// Whether this run has sent it.
     pub(super) was_sent: bool,
-    /// Whether it has had this link since it could first be sent.
-    pub(super) is_followed: bool,
+    /// Whether it is the copy that was stored with its row, and has had this link since then.
+    pub(super) is_first_copy: bool,
     pub(super) details: Option<Box<LinkDetails>>,
 }
 
@@ -100,7 +100,7 @@ impl Link {
             is_first: false,
             is_unsent: true,
             was_sent: false,
-            is_followed: true,
+            is_first_copy: true,
             details: None,
         }
     }
@@ -120,7 +120,7 @@ impl Link {
 
     fn waiting(&self, attempts: u32) -> Progress {
         let note: Vec<String> = self.formerly().iter().map(ToString::to_string).collect();
-        let is_first = self.is_first || (self.is_copied && self.is_followed);
+        let is_first = self.is_first || self.is_first_copy;
         let state = if is_first { State::Waiting } else { State::Again };
         self.progress(state, attempts, note.join(" "))
     }
@@ -242,7 +242,7 @@ impl Outbox {
             // Until the log knows the inbox, a receiver with one refuses. A copy may have left without an envelope.
             let was_sent = link.was_sent;
             link.was_sent |= position.inbox.is_some();
-            let is_new = link.is_unsent && !was_sent && link.is_followed;
+            let is_new = link.is_unsent && !was_sent && (link.is_first || link.is_first_copy);
             let needs_bookmark = !is_new && position.inbox.is_some();
             let bookmark =
                 needs_bookmark.then(|| self.logs.links.bookmarks.next(&sending.group)).flatten();

@@ -500,6 +500,12 @@ impl Outbox {
         if from.origin == MessageOrigin::Mesh && !was_copied {
             queues.extend(log.bereft_queues(subject, &queues, subscriptions));
         }
+        // The site had a subscriber when the message was accepted, and may have one again.
+        let is_awaited = |to: &Address| !cx.routes.router().is_closed(&to.site);
+        if queues.is_empty() && !was_copied && from.to.as_ref().is_some_and(is_awaited) {
+            let declared = subscriptions.recipients(&from.origin, subject);
+            queues.extend(declared.iter().map(bereft_queue));
+        }
 
         for queue in queues {
             if !row.progress.contains_key(&queue) {
@@ -660,13 +666,8 @@ impl Outbox {
         let taken = OutboxTime(cx.time.0.saturating_sub(age));
         let groups: BTreeSet<Group> = queues.iter().cloned().collect();
         let link = link_of(log, row, checked, first, cx);
-        let mut link = Link {
-            is_copied: kind.is_copied,
-            is_first: kind.is_first,
-            is_unsent,
-            is_followed: !kind.is_copied,
-            ..link
-        };
+        let mut link =
+            Link { is_copied: kind.is_copied, is_first: kind.is_first, is_unsent, ..link };
         if !kind.formerly.is_empty() {
             link.details.get_or_insert_default().formerly = kind.formerly;
         }
@@ -861,7 +862,7 @@ fn link_of(
         is_first: false,
         is_unsent: false,
         was_sent: false,
-        is_followed: false,
+        is_first_copy: false,
         details: (details != LinkDetails::default()).then(|| Box::new(details)),
     }
 }

@@ -23,12 +23,14 @@ use super::store::{
     Changes, Class, ClassUsage, Part, Progress, Reply, Request, Row, RowKey, Scan, State, Usage,
     Writer,
 };
+use crate::outbox::later;
 use crate::outbox::transactional::message_id;
 
 /// Maximum number of rows that one statement inserts.
 const INSERT_BATCH: usize = 2000;
 
-const CREATE: [&str; 4] = [
+const CREATE: [&str; 5] = [
+    later::CREATE,
     "CREATE TABLE IF NOT EXISTS wattle_outbox_retained (position integer PRIMARY KEY, \
      writer text NOT NULL, sequence integer NOT NULL, provider text NOT NULL, site text NOT NULL, \
      subject text NOT NULL, completed integer NOT NULL, is_unclaimed integer NOT NULL, body blob NOT NULL)",
@@ -46,9 +48,15 @@ const LOAD: [&str; 3] = [
     // With `min`, SQLite takes `completed` from the same row.
     "SELECT provider, is_unclaimed, count(*), sum(length(body)), completed, min(position) \
      FROM wattle_outbox_retained GROUP BY provider, is_unclaimed",
-    "SELECT writer, min(sequence) FROM (SELECT writer, sequence FROM wattle_outbox_retained \
-     UNION ALL SELECT writer, sequence FROM wattle_outbox) GROUP BY writer",
+    "SELECT writer, min(lowest, coalesce(\
+       (SELECT min(sequence) FROM wattle_outbox_later WHERE writer = kept.writer), lowest)) \
+     FROM (SELECT writer, min(sequence) AS lowest FROM (SELECT writer, sequence FROM wattle_outbox_retained \
+       UNION ALL SELECT writer, sequence FROM wattle_outbox) GROUP BY writer) AS kept",
 ];
+
+/// The floor of the row `message`. Lower sequences of its writer may still be scheduled.
+const FLOOR: &str = "min((SELECT min(sequence) FROM wattle_outbox WHERE writer = message.writer), \
+     coalesce((SELECT min(sequence) FROM wattle_outbox_later WHERE writer = message.writer), message.sequence))";
 
 /// The progress of the row `message`.
 const OWN_PROGRESS: &str = "FROM wattle_outbox_progress WHERE position = message.position \
@@ -83,7 +91,7 @@ pub enum MessageOutcome {
     Unknown,
 }
 
-/// Creates the tables that only a log writes.
+/// Creates the tables that a log reads besides `wattle_outbox`.
 pub fn create_log_tables() -> impl Iterator<Item = SqlStatement> {
     CREATE.into_iter().map(|text| SqlStatement::change(text, Vec::new()))
 }
@@ -226,10 +234,10 @@ fn scan_query(Scan { part, after, limit }: &Scan, has_tables: bool) -> SqlStatem
     let retained = || select("wattle_outbox_retained", "NULL, 0, completed");
     let mut parameters = vec![Integer(*after), number(*limit as u64)];
     let rows = match part {
-        Part::Unhandled => select(
-            "wattle_outbox",
-            "body, (SELECT min(sequence) FROM wattle_outbox WHERE writer = message.writer), 0",
-        ),
+        Part::Unhandled => {
+            let floor = if has_tables { FLOOR } else { "0" };
+            select("wattle_outbox", &format!("body, {floor}, 0"))
+        }
         Part::Retained(Class { provider, is_unclaimed }) => {
             parameters.extend([Text(provider.clone()), Integer((*is_unclaimed).into())]);
             format!("{} AND provider = $3 AND is_unclaimed = $4", retained())
