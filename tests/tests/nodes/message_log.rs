@@ -1,5 +1,7 @@
 //! The log of a database's outbox: catching up, gaps, and an operator's commands.
 
+mod on_node;
+
 use std::ffi::OsStr;
 
 use base64::Engine as _;
@@ -380,7 +382,8 @@ async fn single_messages(is_in_log: bool) {
     assert_has(&one("show", &listed[0]).await.ok(), "VALUES ('bad\\u{202e}')\n");
     let shown: Value = outbox(&office, &["show", BOOKS, &listed[1], "--json"]).await.json();
     assert_eq!(shown["body"], STANDARD.encode(book("a")));
-    assert_eq!(shown["id"].is_string(), is_in_log, "{shown}");
+    let id = shown["id"].as_str().unwrap();
+    assert_eq!(id.starts_with(&shop.id().to_string()), !is_in_log, "{shown}");
     let operation = format!("show message {}", listed[0]);
     shop.written("store-accessed", |entry| entry["operation"] == *operation).await;
     assert_has(&failure(one("show", "17").await), ", shop ");

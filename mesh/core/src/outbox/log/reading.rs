@@ -765,6 +765,10 @@ impl Outbox {
             for (queue, parked) in self.holders_of(sequence) {
                 self.subscriber(log, &queue);
                 let known = row.progress.get(&queue).map(|progress| progress.state);
+                let held = self.queues.get_mut(&QueueKey::own(queue.clone()));
+                if let Some((held, progress)) = held.zip(row.progress.get(&queue)) {
+                    held.resume(sequence, progress.attempts, 0);
+                }
                 let waits = matches!(known, Some(State::Waiting | State::Again));
                 if is_new || (waits && parked.is_some()) {
                     let progress = match parked {
