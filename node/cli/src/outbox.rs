@@ -14,8 +14,9 @@ use serde::Serialize;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_node_api::{
-    MessageChange, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange, OutboxChangeRequest,
-    OutboxGap, OutboxGroup, OutboxReply, PARKED_QUESTION, ParkedChange, ParkedQuery, ParkedReply,
+    Covered, MessageChange, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange,
+    OutboxChangeRequest, OutboxGap, OutboxGroup, OutboxReply, PARKED_QUESTION, ParkedChange,
+    ParkedQuery, ParkedReply,
 };
 
 use self::holders::{OutboxHolders, OutboxScope, UnansweredHolder};
@@ -200,8 +201,10 @@ impl Change {
         };
         let request = |node| queues(node).map(|group| OutboxChangeRequest { group, change });
         let question = (&target(group), OUTBOX_CHANGE_QUESTION, CHANGE_TIMEOUT);
-        let (mut done, unanswered) = holders.ask(args, &nodes, question, request).await?;
-        done.extend(own);
+        let (mut done, mut unanswered) = holders.ask(args, &nodes, question, request).await?;
+        if let Some((me, reply)) = own {
+            done.insert(me, holders.answer_of(me, reply, &mut unanswered));
+        }
         let messages = done.values().map(|done: &ParkedChange| done.messages).sum();
         if args.json {
             let total = ParkedChange { group: group.clone(), messages };
@@ -228,7 +231,7 @@ impl Change {
         &self,
         holders: &OutboxHolders,
         change: OutboxChange,
-    ) -> Result<ParkedChange> {
+    ) -> Result<Covered<ParkedChange>> {
         let (client, group) = (&holders.client, &self.group);
         Ok(match change {
             OutboxChange::Retry => {
@@ -244,9 +247,10 @@ impl Change {
 
 async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     let question = (&holders.any_target(args).await?, OUTBOX_QUESTION, LIST_TIMEOUT);
-    let (mut all, unanswered) = holders.ask(args, &holders.others(), question, |_| ()).await?;
+    let (mut all, mut unanswered) = holders.ask(args, &holders.others(), question, |_| ()).await?;
     if holders.selected.contains_key(&holders.me) {
-        all.insert(holders.me, holders.client.get::<OutboxReply>("/v1/outbox").await?);
+        let own: Covered<OutboxReply> = holders.client.get("/v1/outbox").await?;
+        all.insert(holders.me, holders.answer_of(holders.me, own, &mut unanswered));
     }
     for (node, reply) in &mut all {
         reply.groups.retain(|group| is_selected(holders.queues_at(*node), group.site.as_ref()));
@@ -304,9 +308,10 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
 async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     let question = (&holders.any_target(args).await?, PARKED_QUESTION, LIST_TIMEOUT);
     let query = |node| ParkedQuery { site: holders.queues_at(node).cloned() };
-    let (mut all, unanswered) = holders.ask(args, &holders.others(), question, query).await?;
+    let (mut all, mut unanswered) = holders.ask(args, &holders.others(), question, query).await?;
     if holders.selected.contains_key(&holders.me) {
-        let mut own: ParkedReply = holders.client.get("/v1/outbox/parked").await?;
+        let own: Covered<ParkedReply> = holders.client.get("/v1/outbox/parked").await?;
+        let mut own = holders.answer_of(holders.me, own, &mut unanswered);
         own.messages.retain(|one| is_selected(holders.queues_at(holders.me), one.site.as_ref()));
         all.insert(holders.me, own);
     }

@@ -258,7 +258,11 @@ impl Node {
             tracer.clone(),
             logs.clone(),
         ));
-        let outbox = OutboxAdmin { state: state.clone(), audit: audit.clone() };
+        let outbox = OutboxAdmin {
+            state: state.clone(),
+            providers: providers.clone(),
+            audit: audit.clone(),
+        };
         let data = DataAccess {
             state: state.clone(),
             refresher: refresher.clone(),

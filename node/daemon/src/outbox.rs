@@ -1,5 +1,6 @@
 //! Operators' access to this node's outbox, through the API or a question from another node.
 
+mod coverage;
 mod orders;
 mod single;
 
@@ -16,12 +17,15 @@ use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::{GroupStatus, Order, ParkedMessage};
 use wattle_mesh_net::{BodyStream, LogError, Messenger};
 use wattle_node_api::{
-    MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGap, OutboxGroup, OutboxReply,
-    ParkedChange, ParkedInfo, ParkedQuery, ParkedReply,
+    Covered, MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGap, OutboxGroup,
+    OutboxReply, ParkedChange, ParkedInfo, ParkedQuery, ParkedReply,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
+
+use self::coverage::{CHANGE_PATIENCE, Coverage, LIST_PATIENCE};
+use crate::providers::ProviderHost;
 
 /// The replacement of a handler's error for those who don't deploy its app.
 const HIDDEN: &str = "failed (this key may not see the reason)";
@@ -33,6 +37,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(40);
 #[derive(Clone)]
 pub(crate) struct OutboxAdmin {
     pub(crate) state: Arc<NodeState>,
+    pub(crate) providers: Arc<ProviderHost>,
     pub(crate) audit: Arc<Audit>,
 }
 
@@ -43,20 +48,26 @@ impl OutboxAdmin {
     }
 
     /// The status of each queue.
-    pub(crate) fn groups(&self) -> Result<Vec<OutboxGroup>, CallError> {
-        Ok(self.messenger()?.status().into_iter().map(outbox_group).collect())
+    pub(crate) async fn groups(&self) -> Result<Covered<OutboxReply>, CallError> {
+        let messenger = self.messenger()?;
+        let coverage = Coverage::of(&self.providers, messenger, LIST_PATIENCE).await;
+        let groups = messenger.status().into_iter().map(outbox_group).collect();
+        Ok(coverage.around(OutboxReply { groups }))
     }
 
     /// The first `limit` parked messages in the queues that `query` selects.
-    pub(crate) fn parked(
+    pub(crate) async fn parked(
         &self,
         query: &ParkedQuery,
         limit: usize,
-    ) -> Result<ParkedReply, CallError> {
+    ) -> Result<Covered<ParkedReply>, CallError> {
+        let messenger = self.messenger()?;
+        let coverage = Coverage::of(&self.providers, messenger, LIST_PATIENCE).await;
+
         let is_wanted = |group: &Group| query.site.is_none() || query.site == group.site;
-        let (messages, omitted) = self.messenger()?.parked(is_wanted, limit);
+        let (messages, omitted) = messenger.parked(is_wanted, limit);
         let messages = messages.into_iter().map(parked_info).collect();
-        Ok(ParkedReply { messages, omitted: omitted as u64 })
+        Ok(coverage.around(ParkedReply { messages, omitted: omitted as u64 }))
     }
 
     /// Applies `change` to all queues of `group`, and logs that. It completes even if the caller goes away.
@@ -64,13 +75,14 @@ impl OutboxAdmin {
         &self,
         operator: Option<OperatorKey>,
         OutboxChangeRequest { group, change }: OutboxChangeRequest,
-    ) -> Result<ParkedChange, CallError> {
+    ) -> Result<Covered<ParkedChange>, CallError> {
         let (messenger, admin) = (self.messenger()?.clone(), self.clone());
         let work = tokio::spawn(async move {
+            let coverage = Coverage::of(&admin.providers, &messenger, CHANGE_PATIENCE).await;
             // The logs go first, or they would fill a queue again that has just been emptied.
             let mut in_logs = Ok(0);
             if change == OutboxChange::DropAll {
-                in_logs = messenger.order(&Order::Drop(group.clone()), ORDER_TIMEOUT).await;
+                in_logs = coverage.order(&Order::Drop(group.clone())).await;
             }
             let queues = messenger.queues_of(&group);
             let results = futures::future::join_all(queues.iter().map(|queue| async {
@@ -81,29 +93,33 @@ impl OutboxAdmin {
                 }
             }));
             let results = results.await.into_iter().map(|result| result.map_err(LogError::Disk));
-            let recorded = messenger.order(&Order::Record, ORDER_TIMEOUT).await;
+            let recorded = coverage.order(&Order::Record).await;
             let results: Vec<_> = results.chain([in_logs, recorded]).collect();
             let messages = results.iter().flatten().sum::<usize>() as u64;
             let failure = results.into_iter().find_map(Result::err);
             if messages > 0 || failure.is_some() {
                 admin.note(operator, &group, change.name().into(), messages);
             }
-            failure.map_or(Ok(ParkedChange { group, messages }), |error| Err(error.to_string()))
+            let done = coverage.around(ParkedChange { group, messages });
+            failure.map_or(Ok(done), |error| Err(error.to_string()))
         });
         let done = work.await.unwrap_or_else(|error| Err(error.to_string()));
         done.map_err(|why| CallError::new(ErrorKind::Internal, why))
     }
 
-    pub(crate) fn answer_groups(&self, question: &Question) -> Result<BodyStream, CallError> {
-        let mut groups = self.groups()?;
-        let hidden = groups.iter_mut().filter(|group| !self.covers(question, &group.group.app));
+    pub(crate) async fn answer_groups(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let mut reply = self.groups().await?;
+        let groups = reply.answer.groups.iter_mut();
+        let hidden = groups.filter(|group| !self.covers(question, &group.group.app));
         hidden.flat_map(|group| &mut group.problem).for_each(|text| *text = HIDDEN.into());
-        Ok(BodyStream::from_bytes(json_line(&OutboxReply { groups })?))
+        Ok(BodyStream::from_bytes(json_line(&reply)?))
     }
 
-    pub(crate) fn answer_parked(&self, question: &Question) -> Result<BodyStream, CallError> {
-        let mut reply = self.parked(&question.read()?, MAX_LISTED_PARKED)?;
-        let hidden = reply.messages.iter_mut().filter(|one| !self.covers(question, &one.group.app));
+    pub(crate) async fn answer_parked(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let query: ParkedQuery = question.read()?;
+        let mut reply = self.parked(&query, MAX_LISTED_PARKED).await?;
+        let messages = reply.answer.messages.iter_mut();
+        let hidden = messages.filter(|one| !self.covers(question, &one.group.app));
         hidden.for_each(|message| message.why = HIDDEN.into());
         Ok(BodyStream::from_bytes(json_line(&reply)?))
     }

@@ -346,6 +346,36 @@ async fn a_move_hands_over_what_the_other_group_takes_and_names_the_rest() {
     waiting(&node, |all| all.len() == 2).await;
 }
 
+#[tokio::test]
+async fn no_command_takes_an_unreadable_database_for_an_empty_one() {
+    let mesh = TestMesh::new().await;
+    let once = format!("{SUBSCRIPTION}\nattempts = 1");
+    let manifest = ManifestText::new(MANIFEST).with(SUBSCRIPTION, &once);
+    let mut node = alone(&mesh, mesh.node("shop"), manifest).await;
+    publish(&node, "sales.a", "INSERT INTO missing VALUES (1)").await;
+    prints(&node, &["outbox", "parked"], "missing", true).await;
+
+    node.kill();
+    let database = node.data().join("providers/chain/shop/default");
+    std::fs::write(database.join("data.sqlite"), [b'x'; 8192]).unwrap();
+    for name in ["data.sqlite-wal", "data.sqlite-shm"] {
+        _ = std::fs::remove_file(database.join(name));
+    }
+    node.restart().await;
+
+    let missed = "the messages in chain/shop are not covered";
+    for list in [&["outbox"][..], &["outbox", "parked"], &["outbox", "waiting", BOOKS]] {
+        prints(&node, list, missed, true).await;
+    }
+    let listed: Value = outbox(&node, &["parked", "--json"]).await.json();
+    assert_eq!(listed["complete"], false, "{listed}");
+    for verb in ["retry", "dismiss"] {
+        let answer = outbox(&node, &[verb, BOOKS]).await;
+        assert_has(&answer.stdout, missed);
+        assert_has(&failure(answer), "not all nodes have confirmed");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_row_of_a_log_is_shown_skipped_retried_and_dropped() {
     single_messages(true).await;

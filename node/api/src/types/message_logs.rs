@@ -1,13 +1,26 @@
 //! The message logs of a node: an operator's orders, and the gaps that they report.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AppName, SubjectPattern};
+use wattle_contracts::id::{AppName, ComponentId, SubjectPattern};
 use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::LostMessages;
 use wattle_node_local::timestamp::rfc3339;
 
 /// The question that applies a [`LogOrderRequest`], and returns a [`LogOrderReply`].
 pub const LOG_ORDER_QUESTION: &str = "outbox-order";
+
+/// A node's response about its messages, with those that it could not cover.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Covered<T> {
+    /// The response.
+    #[serde(flatten)]
+    pub answer: T,
+    /// The stores with an outbox that the node serves but has not read, or of which it has a replica without a leader.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unread_stores: BTreeSet<ComponentId>,
+}
 
 /// The arguments of [`LOG_ORDER_QUESTION`].
 #[derive(Debug, Serialize, Deserialize)]

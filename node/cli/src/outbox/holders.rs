@@ -10,14 +10,14 @@ use serde::de::DeserializeOwned;
 use wattle_contracts::id::{CellName, ComponentId, NodeId, OperatorKey};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_node_api::{
-    Client, ClientError, Names, NodesReply, OperatorsReply, OutboxHolder, published_text,
+    Client, ClientError, Covered, Names, NodesReply, OperatorsReply, OutboxHolder, published_text,
 };
 use wattle_node_local::data_dir;
 use wattle_node_local::timestamp::rfc3339;
 
 use crate::NodeArgs;
 use crate::output::{shown, terminal_width};
-use crate::questions::Asker;
+use crate::questions::{Asker, first_few};
 use crate::site::SiteArgs;
 
 /// Number of nodes that are queried at once.
@@ -51,12 +51,14 @@ pub(super) struct OutboxHolders {
     nodes: NodesReply,
 }
 
-/// A node that could not be queried, with its last report.
+/// A node that could not be queried, or not about all of its stores, with its last report.
 #[derive(Serialize)]
 pub(super) struct UnansweredHolder<'a> {
     #[serde(flatten)]
     pub(super) holder: &'a OutboxHolder,
     pub(super) why: String,
+    #[serde(skip)]
+    has_responded: bool,
 }
 
 impl OutboxScope {
@@ -173,7 +175,7 @@ impl OutboxHolders {
         Ok(format!("{app}/outbox").parse()?)
     }
 
-    /// Queries `nodes`, each with its `arguments`. Returns the responses, and the nodes that gave none in time.
+    /// Queries `nodes`, each with its `arguments`. Returns the responses, and the nodes that gave no complete one in time.
     pub(super) async fn ask<T: DeserializeOwned + Send + 'static, A: Serialize>(
         &self,
         args: &NodeArgs,
@@ -181,24 +183,45 @@ impl OutboxHolders {
         (target, question, patience): (&ComponentId, &str, Duration),
         arguments: impl Fn(NodeId) -> A,
     ) -> Result<(BTreeMap<NodeId, T>, Vec<UnansweredHolder<'_>>)> {
-        let (mut answers, mut failed) = (BTreeMap::new(), BTreeMap::new());
+        let mut answers = BTreeMap::<NodeId, Covered<T>>::new();
+        let mut failed = BTreeMap::new();
         let is_far = |node: &NodeId| self.selected.get(node).is_some_and(|one| one.across_gap);
         let (far, near): (Vec<NodeId>, Vec<NodeId>) = nodes.iter().copied().partition(is_far);
         for batch in near.chunks(MAX_CONCURRENT) {
             let asker = Asker::new(args, &self.nodes)?;
             let one = |node: &NodeId| asker.question(*node, target, question, &arguments(*node));
             let questions = batch.iter().map(one).collect::<Result<_, _>>()?;
-            let (lines, reasons) = asker.gather(questions, patience).await;
+            let (lines, reasons) = asker.gather::<Covered<T>>(questions, patience).await;
             answers.extend(lines);
             failed.extend(reasons);
         }
         failed.extend(far.into_iter().map(|node| (node, "it is across an air gap".into())));
         let missing = nodes.iter().filter(|node| !answers.contains_key(node)).filter_map(|node| {
             let why = failed.remove(node).unwrap_or_else(|| "its response was interrupted".into());
-            Some(UnansweredHolder { holder: self.selected.get(node)?, why })
+            Some(UnansweredHolder { holder: self.selected.get(node)?, why, has_responded: false })
         });
-        let missing = missing.collect();
+        let mut missing: Vec<_> = missing.collect();
+        let answer = |(node, reply)| (node, self.answer_of(node, reply, &mut missing));
+        let answers = answers.into_iter().map(answer).collect();
         Ok((answers, missing))
+    }
+
+    /// The answer in the `reply` of `node`. The node is added to the `unanswered` if it has missed a store.
+    pub(super) fn answer_of<'a, T>(
+        &'a self,
+        node: NodeId,
+        Covered { answer, unread_stores }: Covered<T>,
+        unanswered: &mut Vec<UnansweredHolder<'a>>,
+    ) -> T {
+        if let Some(holder) = self.selected.get(&node).filter(|_| !unread_stores.is_empty()) {
+            let why = format!(
+                "the messages in {} are not covered: such a store is starting or moving, has no leader, or can't be \
+                 read. See `wattle store ls`",
+                first_few(unread_stores.iter().map(ToString::to_string).collect())
+            );
+            unanswered.push(UnansweredHolder { holder, why, has_responded: true });
+        }
+        answer
     }
 
     /// The name and the cell of a node, for a table.
@@ -214,9 +237,12 @@ impl OutboxHolders {
 
     /// The lines that name the nodes whose messages are missing from a result.
     pub(super) fn gaps(&self, unanswered: &[UnansweredHolder<'_>]) -> String {
-        let line = |UnansweredHolder { holder, why }: &UnansweredHolder<'_>| {
+        let line = |UnansweredHolder { holder, why, has_responded }: &UnansweredHolder<'_>| {
             let node = shown(&self.names.short(holder.node));
             let site = holder.cell.as_ref().map_or("-", |cell| self.nodes.site_title(cell));
+            if *has_responded {
+                return format!("{node} (site {site}): {}\n", shown(why));
+            }
             let known = last_known(holder);
             format!("{node} (site {site}) could not be asked: {}; {known}\n", shown(why))
         };

@@ -154,7 +154,10 @@ impl<'a> Located<'a> {
             }
         };
         let message = MessageRef { queue, sequence };
-        Ok(Self { holders, args, node, message, is_certain: missing.is_empty() })
+        // A store that this node has missed can't have the same sequence.
+        let is_certain =
+            !holders.is_partial && unanswered.iter().all(|one| one.holder.node == node);
+        Ok(Self { holders, args, node, message, is_certain })
     }
 
     pub(super) async fn show(&self) -> Result<()> {

@@ -8,6 +8,7 @@ use wattle_mesh_net::{BodyStream, LogError, Messenger};
 use wattle_node_api::{LogOrder, LogOrderReply, LogOrderRequest};
 use wattle_node_base::question::Question;
 
+use super::coverage::{CHANGE_PATIENCE, Coverage};
 use super::{ORDER_TIMEOUT, OutboxAdmin, answer_later, check_target, not_allowed};
 
 impl OutboxAdmin {
@@ -23,18 +24,20 @@ impl OutboxAdmin {
         let messenger = self.messenger()?.clone();
         let (admin, question) = (self.clone(), question.clone());
         Ok(answer_later(async move {
+            let coverage = Coverage::of(&admin.providers, &messenger, CHANGE_PATIENCE).await;
             let (change, done) = match order {
                 LogOrder::Replay { since_millis, until_millis, subjects } => {
                     let since = since_millis.map(UnixMillis);
                     let until = until_millis.map(UnixMillis);
                     let replay = Replay { group: group.clone(), since, until, subjects };
-                    ("replay".into(), admin.replay(&messenger, &question, replay).await)
+                    ("replay".into(), admin.replay(&messenger, &coverage, &question, replay).await)
                 }
-                LogOrder::Move { to } => {
-                    (format!("move to {to}"), move_messages(&messenger, &group, to).await)
-                }
+                LogOrder::Move { to } => (
+                    format!("move to {to}"),
+                    move_messages(&messenger, &coverage, &group, to).await,
+                ),
                 LogOrder::Dismiss => {
-                    let done = messenger.order(&Order::Dismiss(group.clone()), ORDER_TIMEOUT).await;
+                    let done = coverage.order(&Order::Dismiss(group.clone())).await;
                     ("dismiss".into(), done.map(counted))
                 }
             };
@@ -43,7 +46,7 @@ impl OutboxAdmin {
             if count > 0 || done.is_err() {
                 admin.note(question.operator, &group, change, count);
             }
-            done
+            done.map(|reply| coverage.around(reply))
         }))
     }
 
@@ -52,6 +55,7 @@ impl OutboxAdmin {
     async fn replay(
         &self,
         messenger: &Messenger,
+        coverage: &Coverage,
         question: &Question,
         replay: Replay,
     ) -> Result<LogOrderReply, LogError> {
@@ -60,7 +64,7 @@ impl OutboxAdmin {
             return Ok(LogOrderReply { not_subscribed: true, ..LogOrderReply::default() });
         }
 
-        let logs = messenger.log_names().into_iter();
+        let logs = coverage.logs.iter().cloned();
         let (own, others): (Vec<_>, Vec<_>) =
             logs.partition(|log| self.covers(question, &log.store.app));
         let feeds = |log: &&LogName| subscriptions.feeds(&log.store.app, &replay.group);
@@ -77,6 +81,7 @@ impl OutboxAdmin {
 
 async fn move_messages(
     messenger: &Messenger,
+    coverage: &Coverage,
     from: &Group,
     to: Group,
 ) -> Result<LogOrderReply, LogError> {
@@ -84,9 +89,9 @@ async fn move_messages(
         return Ok(LogOrderReply { not_subscribed: true, ..LogOrderReply::default() });
     }
 
-    let count = messenger.order(&Order::Move { from: from.clone(), to }, ORDER_TIMEOUT).await?;
+    let count = coverage.order(&Order::Move { from: from.clone(), to }).await?;
     // A log reads the changed rows before its next order, and only then knows how many are left.
-    messenger.order(&Order::Record, ORDER_TIMEOUT).await?;
+    coverage.order(&Order::Record).await?;
     let left = messenger.remaining(from);
     Ok(LogOrderReply {
         left_on_node: left.on_node as u64,

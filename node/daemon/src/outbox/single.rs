@@ -12,20 +12,26 @@ use wattle_node_api::{
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_stores::data_access::DataAccess;
 
+use super::coverage::{Coverage, LIST_PATIENCE};
 use super::{ORDER_TIMEOUT, OutboxAdmin, answer_later, check_target, millis};
 
 impl OutboxAdmin {
-    pub(crate) fn answer_waiting(&self, question: &Question) -> Result<BodyStream, CallError> {
+    pub(crate) async fn answer_waiting(
+        &self,
+        question: &Question,
+    ) -> Result<BodyStream, CallError> {
         let WaitingQuery { group, subjects, sequence } = question.read()?;
         check_target(question, &group)?;
 
         let messenger = self.messenger()?;
+        let coverage = Coverage::of(&self.providers, messenger, LIST_PATIENCE).await;
         let (messages, omitted) = match sequence {
             Some(sequence) => (messenger.find(&group, sequence), 0),
             None => messenger.waiting(&group, subjects.as_ref(), MAX_LISTED_WAITING),
         };
         let messages = messages.into_iter().map(message_info).collect();
-        Ok(BodyStream::from_bytes(json_line(&WaitingReply { messages, omitted: omitted as u64 })?))
+        let reply = coverage.around(WaitingReply { messages, omitted: omitted as u64 });
+        Ok(BodyStream::from_bytes(json_line(&reply)?))
     }
 
     /// Responds with a message and its body. That is data of an app, so it is admitted and logged like that of a store.

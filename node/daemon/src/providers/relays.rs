@@ -2,6 +2,7 @@
 //! the logs of its databases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(super) struct Relays(Mutex<BTreeMap<ComponentId, RelayTask>>);
 /// Dropping it stops the relay.
 struct RelayTask {
     committed: Arc<Notify>,
+    /// Whether it has read the rows that waited when it began.
+    has_read: Arc<AtomicBool>,
     task: JoinHandle<()>,
 }
 
@@ -67,6 +70,10 @@ impl Relays {
     /// Stops the relay of a provider whose databases are replaced or deleted. The next one begins with the first row.
     pub(super) fn forget(&self, store: &ComponentId) {
         self.lock().remove(store);
+    }
+
+    fn has_read(&self, store: &ComponentId) -> bool {
+        self.lock().get(store).is_some_and(|relay| relay.has_read.load(Ordering::Relaxed))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ComponentId, RelayTask>> {
@@ -96,6 +103,31 @@ impl ProviderHost {
         None
     }
 
+    /// The stores whose messages may be in no node's queues: those that this node serves and has not read, and those of
+    /// which it has a replica without a leader.
+    pub(crate) fn unread_logs(&self) -> BTreeSet<ComponentId> {
+        let desired = self.state.desired();
+        let view = self.state.mesh().map(|mesh| mesh.view());
+        let is_peer = |id| {
+            let node = view.as_ref().and_then(|view| view.node(id));
+            node.is_some_and(|node| !node.is_self && node.is_reachable())
+        };
+        let mut leaderless = self.replicas.stores();
+        for replica in self.replicas.statuses() {
+            if replica.status.leader.is_some_and(is_peer) {
+                leaderless.retain(|store| *store != replica.storage);
+            }
+        }
+
+        let is_unread = |store: &ComponentId| match desired.target(store) {
+            Ok(Target::Provider(spec)) if self.serves_store(store, spec) => {
+                !self.relays.has_read(store)
+            }
+            _ => leaderless.contains(store),
+        };
+        log_stores(&desired).filter(is_unread).collect()
+    }
+
     /// Starts and stops relays. Returns whether any app has an outbox.
     fn check_relays(self: &Arc<Self>, mesh: &Mesh, messenger: &Messenger) -> bool {
         let desired = self.refresher.fresh_desired_state();
@@ -116,8 +148,15 @@ impl ProviderHost {
             relays.entry(store.clone()).or_insert_with(|| {
                 let (providers, messenger) = (Arc::clone(self), messenger.clone());
                 let committed = Arc::new(Notify::new());
-                let task = tokio::spawn(relay(providers, messenger, store, Arc::clone(&committed)));
-                RelayTask { task, committed }
+                let has_read = Arc::new(AtomicBool::new(false));
+                let work = relay(
+                    providers,
+                    messenger,
+                    store,
+                    Arc::clone(&committed),
+                    Arc::clone(&has_read),
+                );
+                RelayTask { task: tokio::spawn(work), committed, has_read }
             });
         }
         has_any
@@ -153,10 +192,11 @@ async fn relay(
     messenger: Messenger,
     store: ComponentId,
     committed: Arc<Notify>,
+    has_read: Arc<AtomicBool>,
 ) {
     let mut logs = BTreeMap::<String, (OpenLog, LogDatabase)>::new();
     let (mut changes, mut leads) = (messenger.watch_logs(), providers.replicas.watch_leads());
-    let mut problem = None;
+    let mut problem: Option<String> = None;
     let mut has_news = true;
     let mut read_at = Instant::now();
     let mut poll_at = None;
@@ -166,6 +206,9 @@ async fn relay(
             read_at = Instant::now() + MIN_READ_INTERVAL;
             match providers.log_names(&store).await {
                 Ok(names) => {
+                    if names.is_empty() {
+                        problem = None;
+                    }
                     logs.retain(|_, (_, open)| names.contains(&open.name));
                     names.into_iter().for_each(|name| {
                         let open = || {
@@ -207,6 +250,9 @@ async fn relay(
                 tracing::warn!(%store, why, "messages wait in the database's outbox; retrying");
             }
             sleep(FAILURE_PAUSE).await;
+        }
+        if problem.is_none() && !pause.is_zero() {
+            has_read.store(true, Ordering::Relaxed);
         }
 
         let may_read = Instant::now() >= read_at;

@@ -17,7 +17,7 @@ use wattle_contracts::message::Group;
 use wattle_contracts::wire;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::{
-    ApiError, OutboxChange, OutboxChangeRequest, OutboxHolder, OutboxReply, ParkedQuery,
+    ApiError, Covered, OutboxChange, OutboxChangeRequest, OutboxHolder, OutboxReply, ParkedQuery,
     ParkedReply, PublishMessageReply, PublishMessageRequest,
 };
 use wattle_node_base::state::NodeState;
@@ -79,10 +79,10 @@ async fn outbox(
     State(outbox): State<OutboxAdmin>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
-    match outbox.groups() {
-        Ok(groups) => {
+    match outbox.groups().await {
+        Ok(Covered { answer: OutboxReply { groups }, unread_stores }) => {
             let groups = groups.into_iter().map(|group| caller.filter_outbox(group)).collect();
-            Json(OutboxReply { groups }).into_response()
+            Json(Covered { answer: OutboxReply { groups }, unread_stores }).into_response()
         }
         Err(error) => failed(error),
     }
@@ -92,10 +92,11 @@ async fn parked(
     State(outbox): State<OutboxAdmin>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
-    match outbox.parked(&ParkedQuery::default(), usize::MAX) {
-        Ok(ParkedReply { messages, omitted }) => {
+    match outbox.parked(&ParkedQuery::default(), usize::MAX).await {
+        Ok(Covered { answer: ParkedReply { messages, omitted }, unread_stores }) => {
             let messages = messages.into_iter().map(|one| caller.filter_parked(one)).collect();
-            Json(ParkedReply { messages, omitted }).into_response()
+            Json(Covered { answer: ParkedReply { messages, omitted }, unread_stores })
+                .into_response()
         }
         Err(error) => failed(error),
     }

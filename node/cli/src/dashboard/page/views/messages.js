@@ -25,6 +25,7 @@ export function messages({ summary, place, ask }) {
   const groups = all.filter((group) => group.site !== UNCLAIMED && (group.site !== UNSUBSCRIBED || group.waiting + group.parked + group.expired > 0));
   const unclaimed = all.filter((group) => group.site === UNCLAIMED && group.unclaimed + group.expired > 0);
   const gaps = all.flatMap((group) => /** @type {any[]} */ (group.lost ?? []).map((gap) => ({ ...group, ...gap })));
+  const unread = /** @type {string[]} */ (outbox.value.unread_stores ?? []);
   const stuck = /** @type {any[]} */ (parked.value.messages);
   const waiting = table(place, "Waiting messages", ["Group", "Waiting", "Size", "Oldest", "Parked", "Expired", "To", "Problem"], groups,
     (group) => [
@@ -42,6 +43,7 @@ export function messages({ summary, place, ask }) {
   return [
     heading,
     h("p", { class: "quiet" }, "Durable messages that this node accepted, and that their subscribers have not handled yet. `wattle message outbox` lists those of all nodes."),
+    ...unread.map((store) => h("p", { class: "bad" }, `The messages in ${store} are not listed: it is starting or moving, has no leader, or can't be read.`)),
     groups.length > 0 ? waiting : h("p", {}, "No message has been queued on this node."),
     ...(gaps.length > 0
       ? [h("h2", { class: "bad" }, "Lost by an inbox, and no longer retained"),
