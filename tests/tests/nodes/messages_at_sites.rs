@@ -48,7 +48,7 @@ async fn each_shop_gets_its_own_messages_and_the_office_operates_all_outboxes() 
     let manifest = ManifestText::of_example("messages")
         .with("[component.announcer]", &per_cell("[component.announcer]"))
         .with("[component.ledger]", &per_cell("[component.ledger]"))
-        .with("[provider.news]", "[provider.news]\nkeep = \"until-handled\"\nmax_messages = 2")
+        .with("[provider.news]", "[provider.news]\nkeep = \"90d\"\nmax_messages = 2")
         .on("provider.book", "office");
     office.apply(&manifest.write(&mesh, "messages.toml").await).await.ok();
     office.sees_running("messages/ledger", &[&north, &south]).await;

@@ -10,13 +10,17 @@
 //!
 //! All queues share one copy of a message, which frees its space only when the last one lets go. So a message gives way
 //! only if all that wait for it are at full sites. A copy of a database's row never does.
+//!
+//! Neither does a message that is kept until it is handled. If such messages fill a site, new ones for that site are
+//! refused, and each other queue gets its share on top of the limit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::record::Retention;
 
-use super::{Shortage, Usage, overhead};
+use super::{Account, Shortage, Usage, overhead};
 use crate::outbox::{Action, Outbox, Queue, QueueKey};
 use crate::time::Time;
 
@@ -45,7 +49,11 @@ impl Outbox {
     ) -> Result<(), &'s Shortage> {
         let mut victims = Victims::new();
         for shortage in shortages {
-            victims.extend(self.victims(account, groups, shortage).ok_or(shortage)?);
+            match self.victims(account, groups, shortage) {
+                Some(found) => victims.extend(found),
+                None if self.may_exceed(account, groups, shortage) => {}
+                None => return Err(shortage),
+            }
         }
 
         for (sequence, holders) in victims {
@@ -89,13 +97,7 @@ impl Outbox {
         groups: &BTreeSet<Group>,
         shortage: &Shortage,
     ) -> Option<Victims> {
-        let mut weights = BTreeMap::<&Group, u64>::new();
-        for (_, sharing) in self.space.sharing(account) {
-            for (group, usage) in &sharing.queues {
-                *weights.entry(group).or_default() += shortage.unit.of(*usage);
-            }
-        }
-
+        let weights = self.weights(account, shortage, |_| true);
         let full_sites = full_sites(&weights, groups, shortage);
         let at_full_sites = weights.iter().filter_map(|(group, weight)| {
             group.site.as_ref().filter(|site| full_sites.contains(site))?;
@@ -109,8 +111,8 @@ impl Outbox {
         let mut victims = Victims::new();
         let mut freed = 0;
         for (_, _, queue) in yielding.iter().filter(|(_, key, _)| shortage.concerns(&key.group)) {
-            let accounts = self.space.sharing(account).map(|(index, _)| queue.held_in(index));
-            for sequence in oldest_first(accounts) {
+            let accounts = self.space.sharing(account).filter(|(_, one)| !one.never_expires());
+            for sequence in oldest_first(accounts.map(|(index, _)| queue.held_in(index))) {
                 let Some(held) = self.messages.get(sequence) else { continue };
                 if self.copies.id_of(sequence).is_some() || victims.contains_key(&sequence) {
                     continue;
@@ -132,6 +134,48 @@ impl Outbox {
             }
         }
         None
+    }
+
+    /// Whether a message is accepted despite `shortage`: a full site holds messages that must stay, and each of `groups` is
+    /// elsewhere, with less than an equal share of as many.
+    fn may_exceed(&self, account: u32, groups: &BTreeSet<Group>, shortage: &Shortage) -> bool {
+        let weights = self.weights(account, shortage, |_| true);
+        let full_sites = full_sites(&weights, groups, shortage);
+        let is_full =
+            |group: &Group| group.site.as_ref().is_some_and(|site| full_sites.contains(site));
+
+        let mut kept = self.weights(account, shortage, Account::never_expires);
+        kept.retain(|group, _| is_full(group) && shortage.concerns(group));
+        let most = kept.into_values().max().unwrap_or(0);
+
+        let newcomers = groups.iter().filter(|group| !weights.contains_key(*group)).count();
+        let queues = (weights.len() + newcomers) as u64;
+        groups.iter().all(|group| {
+            let weight = weights.get(group).copied().unwrap_or(0);
+            !is_full(group) && weight.saturating_mul(queues) < most
+        })
+    }
+
+    /// What each queue holds in the space of `account`, of the accounts that `counts` selects.
+    fn weights(
+        &self,
+        account: u32,
+        shortage: &Shortage,
+        counts: impl Fn(&Account) -> bool,
+    ) -> BTreeMap<&Group, u64> {
+        let mut weights = BTreeMap::<&Group, u64>::new();
+        for (_, sharing) in self.space.sharing(account).filter(|(_, one)| counts(one)) {
+            for (group, usage) in &sharing.queues {
+                *weights.entry(group).or_default() += shortage.unit.of(*usage);
+            }
+        }
+        weights
+    }
+}
+
+impl Account {
+    fn never_expires(&self) -> bool {
+        self.limits.keep == Some(Retention::UntilHandled)
     }
 }
 

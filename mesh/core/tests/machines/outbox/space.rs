@@ -4,7 +4,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::id::CellName;
 use wattle_contracts::message::{DeliveryStop, MessageId};
-use wattle_contracts::record::QueueLimits;
+use wattle_contracts::record::{QueueLimits, Retention};
 
 use super::*;
 
@@ -188,6 +188,28 @@ fn a_message_only_for_full_sites_is_refused_and_nothing_expires() {
         assert!(full.contains("the queue of `chain/news` on this node is full: 10"), "{full}");
     }
     assert_eq!(office.expired(), []);
+}
+
+#[test]
+fn a_site_loses_nothing_that_is_kept_until_handled_and_the_others_keep_their_shares() {
+    let kept = QueueLimits { keep: Some(Retention::UntilHandled), ..QueueLimits::default() };
+    for (config, limits) in [
+        (config(), QueueLimits { max_messages: Some(12), ..kept }),
+        (Config { max_messages: 16, ..config() }, kept),
+    ] {
+        let mut office = Office::new(config, limits);
+        assert_eq!(office.fill(&[SOUTH]), 12);
+        office.publish(&[NORTH, SOUTH]).unwrap_err();
+        for _ in 0..100 {
+            office.publish(&[NORTH]).unwrap();
+            office.handle(NORTH);
+        }
+
+        assert_eq!(office.fill(&[NORTH]), 6);
+        assert_eq!(office.fill(&[LEDGER]), 4);
+        assert_eq!(office.expired(), []);
+        assert_eq!(office.status(SOUTH).waiting, 12);
+    }
 }
 
 #[test]
