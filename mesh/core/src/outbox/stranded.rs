@@ -57,6 +57,7 @@ pub fn receiver_warnings<'a>(
             warnings.extend(changed_inbox(&group, receiver, successor));
         }
     }
+    warnings.extend(after.into_iter().flat_map(|after| left_rows(before, after)));
     warnings
 }
 
@@ -236,6 +237,30 @@ fn left_sites(group: &Group, previous: &Receiver<'_>, next: &Receiver<'_>) -> Op
          does not run stay in their queue for as long as `keep` says. To list them: wattle message \
          outbox; to hand them to another subscription: wattle message outbox move {group} TO_GROUP"
     ))
+}
+
+/// The warnings about rows of an outbox that their provider would no longer allow. A log skips such a row.
+fn left_rows(before: &App, after: &App) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, provider) in &before.providers {
+        let Some(outbox) = &provider.outbox else { continue };
+        let next = after.providers.get(name).filter(|next| next.outbox == provider.outbox);
+        let change = match (&provider.kind, next.map(|next| &next.kind)) {
+            (_, None) => "stops using",
+            (
+                ProviderKind::Messaging { subjects },
+                Some(ProviderKind::Messaging { subjects: kept }),
+            ) if !subjects.iter().all(|one| one.is_covered_by(kept)) => "allows fewer subjects in",
+            _ => continue,
+        };
+        warnings.push(format!(
+            "the provider `{}/{name}` {change} the outbox `{outbox}`. Messages that it no longer allows are \
+             delivered only until the app changes again, and then stay unlisted in the table `wattle_outbox`: \
+             wait until `wattle message outbox` lists none",
+            before.name
+        ));
+    }
+    warnings
 }
 
 /// The warning about the record of handled messages, which stays in the previous inbox.

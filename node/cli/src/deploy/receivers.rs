@@ -13,8 +13,11 @@ pub(crate) async fn lost_receivers(
     declared: Option<&App>,
     after: &App,
 ) -> Result<Vec<String>> {
-    let receives = |app: &&App| !app.subscriptions.is_empty() || !app.bridges.is_empty();
-    let Some(before) = declared.filter(receives) else { return Ok(Vec::new()) };
+    let has_messages = |app: &&App| {
+        let has_outbox = app.providers.values().any(|provider| provider.outbox.is_some());
+        has_outbox || !app.subscriptions.is_empty() || !app.bridges.is_empty()
+    };
+    let Some(before) = declared.filter(has_messages) else { return Ok(Vec::new()) };
 
     let apps: AppsReply = client.get("/v1/apps").await?;
     let is_messaging =

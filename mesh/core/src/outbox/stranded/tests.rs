@@ -139,7 +139,26 @@ fn subjects_that_are_renamed_on_both_sides_leave_only_the_waiting_messages() {
     let version =
         |subjects| app("chain", &[&publishes(subjects), &subscribes("office", subjects, "")]);
     let warnings = receiver_warnings(&version("sales.>"), Some(&version("orders.>")), []);
-    is_one_with(&warnings, &["receiving `sales.>`. Waiting messages stay"]);
+    let (of_group, of_provider) = warnings.split_at(1);
+    is_one_with(of_group, &["receiving `sales.>`. Waiting messages stay"]);
+    is_one_with(of_provider, &["allows fewer subjects"]);
+}
+
+#[test]
+fn a_provider_that_no_longer_allows_the_rows_of_its_outbox_is_reported() {
+    let sales = publishes("sales.>");
+    let before = app("chain", &[&sales]);
+    let warnings = |after: &str| receiver_warnings(&before, Some(&app("chain", &[after])), []);
+    is_none(&warnings(&publishes("sales.> stock")));
+    is_one_with(&warnings(&publishes("sales.*")), &["`chain/news` allows fewer subjects in"]);
+    for after in [
+        sales.replace("books", "archive"),
+        sales.replace("outbox = \"books\"\n", ""),
+        sales.replace("news", "post"),
+        String::new(),
+    ] {
+        is_one_with(&warnings(&after), &["`chain/news` stops using the outbox `books`"]);
+    }
 }
 
 #[test]
