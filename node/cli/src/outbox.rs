@@ -65,7 +65,7 @@ enum OutboxVerb {
     Drop(DropMessages),
     /// Send retained messages to a group again, or to a new subscriber.
     ///
-    /// Only a provider with `outbox` retains messages. The group gets those to which it subscribes. Exits with status 1 if
+    /// A provider retains its messages for its `retain`. The group gets those to which it subscribes. Exits with status 1 if
     /// none matches, or if a node could not be asked.
     Replay(orders::Replay),
     /// Hand the messages that wait for one group to another.

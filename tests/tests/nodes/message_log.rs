@@ -340,10 +340,52 @@ async fn a_move_hands_over_what_the_other_group_takes_and_names_the_rest() {
     node.verb(["publish", "sales.d", &book("d"), "--durable"]).await.ok();
     waiting(&node, |all| all.len() == 2).await;
     let said = failure(outbox(&node, &["move", BOOKS, "reports"]).await);
-    assert_has(&said, "1 message left on shop");
+    assert_has(&said, "2 messages left on shop");
     assert_has(&said, "`reports/reports` does not subscribe");
-    assert_has(&said, "1 message left in the queue of shop");
     waiting(&node, |all| all.len() == 2).await;
+
+    // The other group gets a message also if it has dropped that before.
+    sql(&node, "reports/books", "ALTER TABLE booked RENAME TO aside").await.ok();
+    sell(&node, &["a3"]).await;
+    prints(&node, &["outbox", "waiting", "reports"], "sales.a", true).await;
+    outbox(&node, &["drop", "reports", "--waiting"]).await.ok();
+    sql(&node, "reports/books", "ALTER TABLE aside RENAME TO booked").await.ok();
+    assert_has(&outbox(&node, &["move", BOOKS, "reports"]).await.stdout, "1 message moved");
+    becomes(&node, "reports/books", BOOKED, "a1 a2 a3").await;
+}
+
+#[tokio::test]
+async fn a_new_subscriber_does_not_take_the_messages_that_wait_behind_a_typing_error() {
+    let mesh = TestMesh::new().await;
+    let node = alone(&mesh, mesh.node("shop"), ManifestText::new(MANIFEST)).await;
+    sell(&node, &["a"]).await;
+    becomes(&node, BOOKS, BOOKED, "a").await;
+    let typo =
+        ManifestText::new(MANIFEST).with(SUBSCRIPTION, &SUBSCRIPTION.replace("sales", "sale"));
+    node.apply(&typo.write(&mesh, "chain.toml").await).await.ok();
+    sell(&node, &["b"]).await;
+    waiting(&node, |all| all.len() == 1).await;
+
+    add_reports(&mesh, &node).await;
+    sell(&node, &["c"]).await;
+    becomes(&node, "reports/books", BOOKED, "b c").await;
+    node.apply(&ManifestText::new(MANIFEST).write(&mesh, "chain.toml").await).await.ok();
+    becomes(&node, BOOKS, BOOKED, "a b c").await;
+}
+
+#[tokio::test]
+async fn a_row_that_no_provider_allows_is_listed_under_its_store() {
+    let mesh = TestMesh::new().await;
+    let node = alone(&mesh, mesh.node("shop"), ManifestText::new(MANIFEST)).await;
+    sell(&node, &["a"]).await;
+    let insert =
+        "INSERT INTO wattle_outbox VALUES (NULL, 'app', 1, 'former', '', 'sales.a', x'00')";
+    sql(&node, "chain/shop", insert).await.ok();
+    let listed = prints(&node, &["outbox"], "can't be delivered", true).await;
+    assert_has(&listed, "chain/shop");
+
+    sql(&node, "chain/shop", "DELETE FROM wattle_outbox WHERE provider = 'former'").await.ok();
+    prints(&node, &["outbox"], "can't be delivered", false).await;
 }
 
 #[tokio::test]

@@ -99,6 +99,9 @@ const RESERVATION: u64 = 1_000_000;
 /// The label in the name of a queue whose messages have no subscriber.
 const SUBSCRIPTION: &str = "subscription";
 
+/// The problem of the rows that a log skips.
+const SKIPPED: &str = "these rows of `wattle_outbox` can't be delivered; the node's log says why";
+
 /// The names of stored values. A position has the name of its queue.
 const CLOCK: &str = "clock";
 const SUBSCRIPTIONS: &str = "subscriptions";
@@ -292,7 +295,9 @@ fn unclaimed_queue(provider: &ComponentId) -> Group {
 
 /// Whether the messages of `queue` have no subscriber.
 pub(super) fn lacks_subscription(queue: &Group) -> bool {
-    queue.site.as_ref().is_some_and(|site| site.label() == SUBSCRIPTION)
+    queue.site.as_ref().is_some_and(|site| {
+        site.label() == SUBSCRIPTION && matches!(site.value(), "none" | "never")
+    })
 }
 
 impl Outbox {
@@ -441,6 +446,10 @@ impl Outbox {
             status.expired += subscriber.position.given_up;
             status.lost.extend(&subscriber.position.lost);
             status.unclaimed += log.unclaimed(&status.group);
+            if !log.reading.all_skipped.is_empty() && status.group == log.skipped_queue() {
+                status.waiting += log.reading.all_skipped.len();
+                status.problem = Some(SKIPPED.into());
+            }
         }
     }
 
@@ -601,6 +610,11 @@ impl Log {
             two_trips: Duration::ZERO,
             is_short_of_space: false,
         }
+    }
+
+    /// The queue under which the skipped rows are listed. It has the name of their store.
+    fn skipped_queue(&self) -> Group {
+        Group::new(self.name.store.app.clone(), self.name.store.name.clone())
     }
 
     fn is_on_node(&self) -> bool {

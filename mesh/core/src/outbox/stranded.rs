@@ -46,7 +46,6 @@ pub fn receiver_warnings<'a>(
                 heir: heir.map(|name| Group::new(before.name.clone(), name)),
                 is_removed: successor.is_none(),
                 is_published: !receiver.lost(&continuing, successor).is_empty(),
-                lacks_log: lost.iter().any(|one| !one.is_covered_by(all.logged.iter().copied())),
                 kept: successor.into_iter().flat_map(Receiver::patterns).collect(),
                 lost: &lost,
             };
@@ -66,8 +65,6 @@ pub fn receiver_warnings<'a>(
 struct Publishers<'a> {
     /// Those of the mesh's own providers.
     published: BTreeSet<&'a SubjectPattern>,
-    /// Those of them that have an `outbox`.
-    logged: BTreeSet<&'a SubjectPattern>,
     /// Those that bridges bring from brokers.
     bridged: BTreeSet<&'a SubjectPattern>,
 }
@@ -79,7 +76,6 @@ impl<'a> Publishers<'a> {
             for provider in app.providers.values() {
                 if let ProviderKind::Messaging { subjects } = &provider.kind {
                     all.published.extend(subjects);
-                    all.logged.extend(subjects.iter().filter(|_| provider.outbox.is_some()));
                 }
             }
             let inward = app.bridges.iter().filter(|one| one.direction == BridgeDirection::In);
@@ -175,15 +171,13 @@ struct LostSubjects<'a> {
     is_removed: bool,
     /// Whether such messages can still be published afterwards.
     is_published: bool,
-    /// Whether some of them come through a provider without `outbox`.
-    lacks_log: bool,
     /// A group that would begin to take all of them.
     heir: Option<Group>,
 }
 
 impl fmt::Display for LostSubjects<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { group, lost, kept, is_removed, is_published, lacks_log, heir } = self;
+        let Self { group, lost, kept, is_removed, is_published, heir } = self;
         write!(f, "the group `{group}` stops receiving {}", listed(lost.iter()))?;
         let is_partly_kept = |kept: &&SubjectPattern| {
             lost.iter().any(|one| one.intersection(kept).is_some() && !one.is_covered_by([*kept]))
@@ -204,14 +198,7 @@ impl fmt::Display for LostSubjects<'_> {
             "{which} in its queue for as long as `keep` says, and a later subscription that matches \
              gets them. To hand them to an existing one: wattle message outbox move {group} {to}; to \
              delete them: wattle message outbox drop {group} --waiting --everywhere"
-        )?;
-        if *lacks_log {
-            f.write_str(
-                ". That needs a provider with `outbox`: without one, new messages are not kept, and waiting ones go only to \
-                 this group",
-            )?;
-        }
-        Ok(())
+        )
     }
 }
 

@@ -96,8 +96,7 @@ impl Replay {
         );
         match (count, databases) {
             (0, 0) => bail!(
-                "no database that these nodes serve has messages for `{group}`: only a provider with `outbox` \
-                 retains them"
+                "these nodes have no log with messages for `{group}`: nothing has been published there for it"
             ),
             (0, _) => bail!(
                 "no retained message matches the subscriptions of `{group}` and these flags, or it waits already. \
@@ -128,7 +127,7 @@ impl Move {
         }
         if let count @ 1.. = results.total.left_on_node {
             left.push(format!(
-                "{} left in the queue of {}: only those of a provider with `outbox` can be moved. To deliver them, \
+                "{} left in the queue of {}: those from a bundle, or from before 0.4, are in no log, and can't be moved. To deliver them, \
                  declare `{}` again",
                 counted(count, "message"),
                 results.nodes(|reply| reply.left_on_node > 0),

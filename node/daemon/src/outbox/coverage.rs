@@ -40,10 +40,13 @@ impl Coverage {
         patience: Duration,
     ) -> Self {
         let until = Instant::now() + patience;
-        let mut unread_stores = providers.unread_logs();
+        let unread = || -> BTreeSet<ComponentId> {
+            providers.unread_logs().into_iter().chain(messenger.opening_node_logs()).collect()
+        };
+        let mut unread_stores = unread();
         while !unread_stores.is_empty() && Instant::now() < until {
             sleep(CHECK_INTERVAL).await;
-            unread_stores = providers.unread_logs();
+            unread_stores = unread();
         }
 
         let mut logs = messenger.log_names();

@@ -215,13 +215,10 @@ impl Outbox {
             let Some(link) = self.logs.links.get(*sequence).cloned() else { continue };
             if is_known || is_witnessed || present.iter().any(|id| id == link.key.id()) {
                 let note = inbox.clone();
-                let progress = Progress {
-                    state: State::Handled,
-                    attempts: 0,
-                    note,
-                    since: link.since,
-                    seen: link.seen,
-                };
+                let position = log.subscribers.get_mut(queue).map(|one| &mut one.position);
+                let since = position.map_or(link.since, |it| it.next_rank(link.since));
+                let progress =
+                    Progress { state: State::Handled, attempts: 0, note, since, seen: link.seen };
                 log.changes.set(&link.key, queue.clone(), Some(progress));
                 log.write_within(RESULT_DELAY);
                 // The outbox is settling it, which would record it again without the inbox.

@@ -124,15 +124,19 @@ impl History {
         groups
     }
 
-    /// The groups that have stopped taking `subject`, and have no successor.
-    pub(super) fn bereft(&self, subject: &Subject) -> BTreeSet<&Group> {
+    /// The groups that have stopped taking `subject`, and that no other [replaces](History::replaces).
+    pub(super) fn bereft(
+        &self,
+        subject: &Subject,
+        is_declared: impl Fn(&Group) -> bool,
+    ) -> BTreeSet<&Group> {
         let ended = self.entries.iter().filter(|it| it.until.is_some() && !it.is_given_up);
         let ended = ended.filter(|entry| entry.pattern.matches(subject));
         let mut groups: BTreeSet<&Group> = ended.map(|entry| &entry.group).collect();
         groups.retain(|group| {
             let mut others = self.entries.iter().map(|entry| &entry.group);
             self.stopped(group, subject).is_some()
-                && !others.any(|other| self.succeeds(other, group, subject))
+                && !others.any(|other| self.replaces(other, (group, is_declared(group)), subject))
         });
         groups
     }
@@ -145,6 +149,20 @@ impl History {
             self.of(later, subject).any(|entry| entry.since >= stopped)
                 && !self.of(later, subject).any(was_beside)
         })
+    }
+
+    /// Whether `later` succeeds `former` for good. One that `is_declared` may only have a typing error, and keeps its claim unless
+    /// the same change of its app has given the subject to `later`.
+    pub(super) fn replaces(
+        &self,
+        later: &Group,
+        (former, is_declared): (&Group, bool),
+        subject: &Subject,
+    ) -> bool {
+        let stopped = self.stopped(former, subject);
+        let is_handed_over = later.app == former.app
+            && self.of(later, subject).any(|entry| Some(entry.since) == stopped);
+        self.succeeds(later, former, subject) && (!is_declared || is_handed_over)
     }
 
     /// The generation since which `group` no longer takes `subject`.
@@ -180,8 +198,30 @@ mod tests {
         let [a, b] = ["a", "b"].map(|name| name.parse::<Group>().unwrap());
         let mut history = history(&["a:sales.> a:stock b:stock", "b:stock"]);
         assert!(history.give_up(&a, Some(&b)));
-        assert!(history.bereft(&"stock".parse().unwrap()).is_empty());
-        assert_eq!(Vec::from_iter(history.bereft(&"sales.north".parse().unwrap())), [&a]);
+        assert!(history.bereft(&"stock".parse().unwrap(), |_| false).is_empty());
+        assert_eq!(
+            Vec::from_iter(history.bereft(&"sales.north".parse().unwrap(), |_| false)),
+            [&a]
+        );
+    }
+
+    #[test]
+    fn a_declared_group_keeps_its_claim_unless_its_app_hands_the_subject_over() {
+        let subject = "sales.north".parse().unwrap();
+        let books = "chain/books".parse::<Group>().unwrap();
+        for (steps, keeps_claim) in [
+            (&["chain/books:sales.>", "", "chain/reports:sales.>"][..], true),
+            (&["chain/books:sales.>", "reports:sales.>"], true),
+            (&["chain/books:sales.>", "chain/reports:sales.>"], false),
+        ] {
+            let history = history(steps);
+            assert_eq!(
+                history.bereft(&subject, |_| true).contains(&books),
+                keeps_claim,
+                "{steps:?}"
+            );
+            assert!(history.bereft(&subject, |_| false).is_empty(), "{steps:?}");
+        }
     }
 
     #[test]
@@ -190,7 +230,7 @@ mod tests {
         let [a, b] = ["a", "b"].map(|name| name.parse::<Group>().unwrap());
         let mut history = history(&["a:sales.>", "b:sales.>", ""]);
         assert!(history.give_up(&b, None) && !history.give_up(&b, None));
-        assert!(history.bereft(&subject).is_empty());
+        assert!(history.bereft(&subject, |_| false).is_empty());
         assert_eq!(Vec::from_iter(history.predecessors(&b, &subject)), [&a]);
     }
 
@@ -210,7 +250,7 @@ mod tests {
             (&["a:sales.> b:sales.>", "", "b:sales.>"], vec![&a], false),
         ] {
             let history = history(steps);
-            assert_eq!(Vec::from_iter(history.bereft(&subject)), bereft, "{steps:?}");
+            assert_eq!(Vec::from_iter(history.bereft(&subject, |_| false)), bereft, "{steps:?}");
             assert_eq!(history.succeeds(&b, &a, &subject), b_succeeds_a, "{steps:?}");
         }
     }

@@ -375,6 +375,12 @@ impl Outbox {
                     if !heirs.is_empty() {
                         self.withdraw_row(log, &row.key, queue, out);
                         log.hand_over(row, queue, &heirs, cx);
+                        let has_lost = |heir: &&Group| {
+                            let state = row.progress.get(heir).map(|progress| progress.state);
+                            matches!(state, Some(State::Dropped | State::Expired))
+                        };
+                        let again = heirs.into_iter().filter(has_lost).cloned().collect();
+                        log.send_again(row, again, cx);
                         count += 1;
                     }
                 }

@@ -152,9 +152,11 @@ impl Outbox {
         self.logs.on_node.iter().flat_map(|all| all.values().copied()).collect()
     }
 
-    /// Whether a log on this node has yet to link its copies, after a start.
-    pub fn is_opening_node_logs(&self) -> bool {
-        self.logs.open.values().any(|log| log.is_on_node() && !log.reading.has_caught_up)
+    /// The providers whose logs on this node have not been read since its start.
+    pub fn opening_node_logs(&self) -> Vec<ComponentId> {
+        let opening =
+            self.logs.open.values().filter(|log| log.is_on_node() && !log.reading.has_caught_up);
+        opening.map(|log| log.name.store.clone()).collect()
     }
 
     /// A provider whose log on this node may have messages that no queue lists yet.

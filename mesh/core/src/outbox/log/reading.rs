@@ -85,6 +85,8 @@ pub(super) struct Reading {
     is_prepared: bool,
     /// The position of the first skipped row, and the time at which it is read again.
     skipped: Option<(i64, Time)>,
+    /// The positions of all skipped rows.
+    pub(super) all_skipped: BTreeSet<i64>,
 }
 
 /// The rows that one queue lacks.
@@ -152,6 +154,7 @@ impl Reading {
     }
 
     fn skip(&mut self, position: i64, why: SkippedRow, now: Time, out: &mut LogOutput) {
+        self.all_skipped.insert(position);
         if self.skipped.is_none() {
             self.skipped = Some((position, now.plus(SKIPPED_INTERVAL)));
             out.skipped = Some(why);
@@ -258,7 +261,13 @@ impl Log {
             (recipients.is_empty() || subscriptions.component(group).is_some())
                 && !recipients.iter().any(|queue| group.includes(queue))
         };
-        self.history.bereft(subject).into_iter().filter(waits).map(bereft_queue).collect()
+        let is_declared = |group: &Group| subscriptions.component(group).is_some();
+        self.history
+            .bereft(subject, is_declared)
+            .into_iter()
+            .filter(waits)
+            .map(bereft_queue)
+            .collect()
     }
 
     /// Changes the progress of `row` in `queue`.
@@ -295,6 +304,12 @@ impl Log {
         to: &[&Group],
         cx: LogContext<'_>,
     ) {
+        self.share(row, from, to, cx);
+        self.record(row, from, None);
+    }
+
+    /// Lets a message that waits in `from` also wait in those of the queues `to` that have never had it.
+    fn share(&mut self, row: &mut Row, from: &Group, to: &[&Group], cx: LogContext<'_>) {
         let Some(before) = row.progress.get(from).cloned() else { return };
         let mut formerly = formerly(&before);
         let former = if lacks_subscription(from) { from.declared() } else { from.clone() };
@@ -310,7 +325,6 @@ impl Log {
                 self.record(row, queue, Some(Progress { note, ..self.progress(state, row, cx) }));
             }
         }
-        self.record(row, from, None);
     }
 }
 
@@ -422,11 +436,14 @@ impl Outbox {
         if log.follow_subscriptions(cx) {
             return;
         }
+        let covered = scan.after.saturating_add(1)..=if is_last { i64::MAX } else { last };
+        log.reading.all_skipped.extract_if(covered, |_| true).for_each(drop);
         for row in rows {
             let position = position(&row);
             let taken = row.map_err(SkippedRow::NotAllowed);
             if let Err(why) = taken.and_then(|row| self.take_row(log, row, cx, out)) {
                 log.reading.skip(position, why, cx.now, out);
+                self.subscriber(log, &log.skipped_queue());
             }
         }
 
@@ -556,7 +573,12 @@ impl Outbox {
                     may_inherit(later, &queue)
                         && log.history.succeeds(&later.declared(), &group, subject)
                 };
-                to = recipients.iter().filter(succeeds).collect();
+                let former = (&group, subscriptions.component(&group).is_some());
+                let replaces =
+                    |later: &&Group| log.history.replaces(&later.declared(), former, subject);
+                let newcomers: Vec<&Group>;
+                (to, newcomers) = recipients.iter().filter(succeeds).partition(replaces);
+                log.share(row, &queue, &newcomers, cx);
             } else if !lacks_subscription(&queue) {
                 // Its nodes still run a version that subscribes.
                 continue;

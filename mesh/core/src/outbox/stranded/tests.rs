@@ -90,11 +90,11 @@ fn is_none(warnings: &[String]) {
 }
 
 #[test]
-fn without_an_outbox_the_warning_says_that_new_messages_are_not_kept() {
+fn a_provider_without_an_outbox_gets_the_same_warning() {
     let plain = publishes("sales.>").replace("outbox = \"books\"\n", "");
     let [before, after] =
         ["sales.>", "sale.>"].map(|it| app("chain", &[&plain, &subscribes("office", it, "")]));
-    is_one_with(&receiver_warnings(&before, Some(&after), []), &["new messages are not kept"]);
+    assert_eq!(receiver_warnings(&before, Some(&after), []), resubscribed("sales.>", "sale.>"));
 }
 
 #[test]

@@ -21,10 +21,16 @@ impl Messenger {
         self.outbox().0.unread_node_log().cloned()
     }
 
+    /// The providers whose logs on this node have not been read since its start.
+    pub fn opening_node_logs(&self) -> Vec<ComponentId> {
+        self.outbox().0.opening_node_logs()
+    }
+
     /// Reads the logs after a start, unless that fails. A message that leaves earlier can't tell whether its inbox is behind.
     pub(in crate::messages) async fn read_node_logs(&self) {
-        let is_opening = || self.outbox().0.is_opening_node_logs();
-        while is_opening() && self.step_node_logs().await.is_ok_and(|pause| pause.is_zero()) {}
+        while !self.opening_node_logs().is_empty()
+            && self.step_node_logs().await.is_ok_and(|pause| pause.is_zero())
+        {}
     }
 
     /// Runs the tasks of the logs for as long as the future is polled.
