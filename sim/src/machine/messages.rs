@@ -92,7 +92,7 @@ impl Routes for ReachNow<'_> {
     }
 
     fn all_read_envelopes(&self) -> bool {
-        let mut all = self.0.node.everybody().into_iter();
+        let mut all = self.0.node.everybody();
         all.all(|node| !(RELEASE_0_3..RELEASE_0_4).contains(&self.0.reads_of(node)))
     }
 }

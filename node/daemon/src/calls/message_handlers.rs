@@ -16,6 +16,7 @@ use wattle_mesh_core::outbox::request::handler_failure;
 use wattle_mesh_core::outbox::{LogName, inbox_entry};
 use wattle_mesh_net::{DeliveredMessage, LogState, MessageHandler};
 use wattle_node_local::timestamp;
+use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::{CallContext, IncomingMessage, ReplySlot};
 
 use super::CallRouter;
