@@ -24,7 +24,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The least and the most delay after a probe that got no answer.
 const MIN_PROBE_DELAY: Duration = Duration::from_millis(500);
-const MAX_PROBE_DELAY: Duration = Duration::from_secs(300);
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(20);
 
 /// Number of messages from which on a question is asked. Its answer has a digit for each, and must fit into an error.
 pub(super) const QUESTION_SIZE: usize = 2048;
