@@ -37,7 +37,9 @@ use self::sender::{Sender, Shop};
 const START: UnixMillis = UnixMillis(1_800_000_000_000);
 
 /// Seeds that have found a fault.
-const REGRESSIONS: [u64; 9] = [175, 286, 338, 404, 482, 716, 881, 892, 1953];
+const REGRESSIONS: [u64; 18] = [
+    175, 286, 338, 404, 456, 482, 614, 716, 881, 892, 917, 1050, 1595, 1717, 1736, 1953, 2001, 2306,
+];
 
 /// A fault in the driver, which an oracle must catch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

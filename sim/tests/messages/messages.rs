@@ -48,6 +48,8 @@ pub(crate) struct Fate {
     pub(crate) was_replayed: bool,
     /// Whether it has arrived without the log's envelope, as between nodes of 0.3.
     pub(crate) came_bare: bool,
+    /// Whether that was a copy from an earlier run of a log.
+    pub(crate) came_as_leftover: bool,
     /// Whether it was handled after `keep`. It may have expired before, on a node that crashed before it wrote that.
     pub(crate) was_overdue: bool,
     /// The group that has last handled it.
@@ -153,19 +155,30 @@ impl Run {
     }
 
     /// Whether the log has stored that the present group of `reader` was the last of its groups to take `subject`.
-    pub(crate) fn log_knows(&self, reader: Reader, subject: usize) -> bool {
+    fn log_knows(&self, reader: Reader, subject: usize) -> bool {
+        let own = self.stored_subscriptions(subject).into_iter();
+        let own = own.filter(|(_, group)| Reader::of(group) == Some(reader));
+        own.max().is_some_and(|(_, group)| group == self.plan.group(reader))
+    }
+
+    /// Whether the log has stored that `group` has ever taken all subjects.
+    pub(crate) fn log_has_seen(&self, group: &Group) -> bool {
+        self.stored_subscriptions(0).iter().any(|(_, other)| other == group)
+    }
+
+    /// The groups that have taken `subject`, each after the generation since which it did.
+    fn stored_subscriptions(&self, subject: usize) -> Vec<(u64, Group)> {
         let query = "SELECT value FROM wattle_outbox_state WHERE name = 'subscriptions'";
         let stored = self.shop.database.select(query, |row| row.get::<_, String>(0));
-        let Some(history) = stored.first() else { return false };
+        let Some(history) = stored.first() else { return Vec::new() };
         let history: Value = serde_json::from_str(history).unwrap();
 
         let subject = SUBJECTS[subject].parse().unwrap();
         let entries = history["entries"].as_array().unwrap().iter().filter_map(|entry| {
             let group: Group = entry["group"].as_str()?.parse().ok()?;
             let pattern: SubjectPattern = entry["pattern"].as_str()?.parse().ok()?;
-            let is_meant = Reader::of(&group) == Some(reader) && pattern.matches(&subject);
-            is_meant.then_some((entry["since"].as_u64()?, group))
+            pattern.matches(&subject).then_some((entry["since"].as_u64()?, group))
         });
-        entries.max().is_some_and(|(_, group)| group == self.plan.group(reader))
+        entries.collect()
     }
 }

@@ -65,7 +65,7 @@ impl Message {
         if reader.inbox().is_some() {
             // An inbox knows a message by its group. Only an envelope names the former one.
             let is_renamed = fate.handled_by.as_ref() != Some(group);
-            return is_renamed && (fate.was_replayed || fate.is_forgotten || self.has_met_older);
+            return is_renamed && (fate.is_forgotten || fate.came_bare);
         }
         // Without an inbox, a node knows a message by its id only if that is neither a copy nor sent again on purpose.
         let is_sent_again = fate.was_replayed || fate.was_parked || self.was_unclaimed;
@@ -77,8 +77,8 @@ impl Message {
         let fate = &self.fates[reader as usize];
         let was_set_aside =
             fate.was_parked || fate.has_expired || fate.was_overdue || fate.may_be_dropped;
-        // Each group catches up by itself, and only with what has come in an envelope.
-        let is_caught_up_apart = fate.was_taken_back && (was_renamed || fate.came_bare);
+        // Each group catches up by itself.
+        let is_caught_up_apart = fate.was_taken_back && was_renamed;
         !fate.is_due
             || was_set_aside
             || fate.was_replayed
@@ -214,13 +214,14 @@ impl Run {
         let is_in_gap = message.is_pruned && gaps.iter().any(|gap| message.is_in(*gap));
         // The inbox of a removed group can be asked only when the group returns, which it does before the last check.
         let is_unasked = self.plan.takes[reader as usize] == Takes::Removed;
+        // An inbox can be checked for a message without an envelope only while the log retains that.
+        let is_unchecked = fate.came_bare && message.is_pruned;
         fate.is_open()
             || fate.has_expired
             || fate.was_dropped
             || is_unclaimed
             || message.was_given_up
-            // As in 0.3, nobody notices that a restore has taken back a message that came without an envelope.
-            || (fate.was_taken_back && (is_in_gap || is_unasked || fate.came_bare))
+            || (fate.was_taken_back && (is_in_gap || is_unasked || is_unchecked))
     }
 
     fn listed_gaps(&self, reader: Reader) -> Vec<LostMessages> {
@@ -276,7 +277,10 @@ impl Run {
                 let (of_all, of_checked) = last.entry(message.subject).or_insert((0, 0));
                 // Without an envelope, an inbox can't tell that it is behind, and takes a newer message.
                 let highest = if fate.was_taken_back { *of_checked } else { *of_all };
-                *of_all = number.max(*of_all);
+                // A copy that has outlived the run of its log leaves without regard to the rows.
+                if !fate.came_as_leftover {
+                    *of_all = number.max(*of_all);
+                }
                 if !fate.came_bare {
                     *of_checked = number.max(*of_checked);
                 }

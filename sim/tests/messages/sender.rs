@@ -40,6 +40,8 @@ pub(crate) struct Sender {
     /// The time at which the log is asked for its next task.
     pub(crate) log_wakes: Time,
     has_new_reach: bool,
+    /// The last copy that an earlier run of its log has made.
+    last_leftover: u64,
     /// The settlements on their way to the disk.
     settling: VecDeque<(Group, u64, Settled)>,
     disk: Disk,
@@ -83,9 +85,15 @@ impl Sender {
             task: None,
             log_wakes: Time::ZERO,
             has_new_reach: true,
+            last_leftover: disk.copies.keys().last().copied().unwrap_or(0),
             settling: VecDeque::new(),
             disk,
         }
+    }
+
+    /// Records that its copies are no longer tied to their rows.
+    pub(crate) fn end_run(&mut self) {
+        self.last_leftover = self.disk.copies.keys().last().copied().unwrap_or(0);
     }
 }
 
@@ -132,6 +140,7 @@ impl Run {
     pub(crate) fn close_log(&mut self) {
         let sender = &mut self.senders[self.leader];
         sender.task = None;
+        sender.end_run();
         sender.outbox.close_log(sender.log.take().unwrap());
     }
 
@@ -285,6 +294,15 @@ impl Run {
         }
 
         let sequences = sending.sequences.iter().copied();
+        for (at, sequence) in sequences.clone().enumerate() {
+            let is_bare = sending.envelopes.get(at).is_none_or(|envelope| envelope.log.is_none());
+            let is_leftover = sequence <= sender.last_leftover || index != self.leader;
+            if let Some(number) = sender.disk.number(sequence).filter(|_| is_bare && is_leftover) {
+                let reader = Reader::of(&sending.group).unwrap();
+                self.messages[number].fates[reader as usize].came_as_leftover = true;
+            }
+        }
+
         let bodies = match sender.outbox.bodies(sending) {
             Bodies::Ready(bodies) => Ok(bodies),
             Bodies::InLog(query) if is_readable => {

@@ -205,6 +205,7 @@ impl Run {
         self.pass(30, Duration::from_millis(100));
         self.close_log();
         self.leader = 1 - self.leader;
+        self.senders[self.leader].end_run();
         self.tell_log(Outbox::reload_log);
     }
 
@@ -219,12 +220,17 @@ impl Run {
         }
         self.observe();
 
-        // The log may no longer know under which name the office has handled these.
-        let knows_name = !self.plan.was_renamed && self.log_knows(Reader::Office, 1);
+        // The log may no longer know a name under which the office has had these.
+        let names = if self.plan.was_renamed {
+            groups(Reader::Office)
+        } else {
+            vec![self.plan.group(Reader::Office)]
+        };
+        let knows_names = names.iter().all(|name| self.log_has_seen(name));
         for message in self.messages.iter_mut().filter(|message| !message.is_pruned) {
             let fate = &mut message.fates[Reader::Office as usize];
             let may_come_again = fate.state.is_none() || fate.is_open() || fate.was_taken_back;
-            fate.is_forgotten |= !knows_name && may_come_again;
+            fate.is_forgotten |= !knows_names && may_come_again;
         }
         self.gaps.iter_mut().for_each(|gap| gap.may_be_unlisted = true);
         self.release_unawaited();

@@ -22,6 +22,7 @@
 
 mod carried;
 mod catch_up;
+mod declared;
 mod entries;
 mod history;
 mod jobs;
@@ -47,6 +48,7 @@ use wattle_contracts::wire::reasons::Reason;
 
 pub use self::carried::{CarriedQuestion, is_log_holding};
 use self::catch_up::Probe;
+use self::declared::DeclaredInboxes;
 pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
@@ -219,6 +221,9 @@ struct Log {
     offset: i64,
     history: History,
     has_new_history: bool,
+    /// Whether it has found stored subscriptions, and so was no table of 0.3.
+    has_run_before: bool,
+    inboxes: DeclaredInboxes,
     subscribers: BTreeMap<Group, Subscriber>,
     usage: Usage,
     /// The most messages, and bytes, that wait in one queue.
@@ -542,6 +547,7 @@ impl Outbox {
         }
         if let Some(history) = stored(&values, SUBSCRIPTIONS) {
             log.history = history;
+            log.has_run_before = true;
         }
         for (name, value) in values.iter().filter(|(name, _)| name.contains('/')) {
             if let (Ok(queue), Ok(position)) = (name.parse(), serde_json::from_str(value)) {
@@ -560,6 +566,7 @@ impl Outbox {
         log.needs_review = false;
         log.reviewed = Some(cx.now);
         log.follow_subscriptions(cx);
+        log.inboxes.update(cx);
         self.review_loading(log, cx, out);
         log.review_orphan(cx);
         log.review_probes(cx);
@@ -598,6 +605,8 @@ impl Log {
             offset: 0,
             history: History::default(),
             has_new_history: false,
+            has_run_before: false,
+            inboxes: DeclaredInboxes::default(),
             subscribers: BTreeMap::new(),
             usage: Usage::default(),
             backlog: (0, 0),
@@ -749,6 +758,7 @@ impl Log {
         let is_changed = self.history.update(subscribed.collect());
         if is_changed {
             self.has_new_history = true;
+            self.inboxes.update(cx);
             self.write_within(RESULT_DELAY);
             self.reading.read_again_after(0);
             self.plan_reclaim();

@@ -389,7 +389,8 @@ impl Queue {
     }
 
     pub(super) fn subject(&self, sequence: u64) -> Option<Subject> {
-        self.entries.get(sequence).map(|entry| entry.subject.clone())
+        let waiting = self.entries.get(sequence).map(|entry| &entry.subject);
+        waiting.or(self.parked.get(&sequence).map(|parked| &parked.subject)).cloned()
     }
 
     /// Whether a handler may have had the message.

@@ -233,6 +233,7 @@ impl Log {
                 .asked_for(&queue, cx.routes)
                 .map(|via| cx.routes.serving(via))
                 .unwrap_or_default();
+            nodes.retain(|node| cx.routes.reads_envelopes(*node));
             nodes.sort_unstable();
             let Some(subscriber) = self.subscribers.get_mut(&queue) else { continue };
             let history = subscriber.position.inbox.as_ref().and_then(|inbox| histories.get(inbox));

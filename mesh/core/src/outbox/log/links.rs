@@ -276,22 +276,18 @@ impl Outbox {
         let handled = usize::try_from(reply.handled).unwrap_or(usize::MAX);
         for (index, sequence) in sending.sequences.iter().enumerate().take(handled) {
             let sent = sending.envelopes.get(index).and_then(|envelope| envelope.log.as_ref());
-            let inbox = sent.and_then(|sent| sent.inbox.clone()).unwrap_or_default();
             let Some((log, link)) = self.detach(*sequence, group) else { continue };
-            // A copy has left before its row was read. The inbox is to acknowledge it again, so that it has a head.
-            let is_unrecorded = sent.is_none() && !sending.envelopes.is_empty();
-            let subscriber = log.subscribers.get_mut(group).filter(|_| is_unrecorded);
-            if let Some(subscriber) = subscriber.filter(|it| it.position.inbox.is_some()) {
-                subscriber.loading.leave_out(link.key.position);
-                subscriber.loading.left_out += 1;
-                continue;
-            }
+            let inbox = sent.map_or_else(|| log.declared_inbox(group), |sent| sent.inbox.clone());
 
-            let mut handled = link.progress(State::Handled, 0, inbox);
-            if let Some((subscriber, sent)) = log.subscribers.get_mut(group).zip(sent) {
-                handled.since = subscriber.position.next_rank(link.since);
-                subscriber.has_new_position |=
-                    subscriber.position.acknowledged(link.key.id(), sent);
+            let mut handled = link.progress(State::Handled, 0, inbox.clone().unwrap_or_default());
+            if let Some(subscriber) = log.subscribers.get_mut(group) {
+                let position = &mut subscriber.position;
+                handled.since = position.next_rank(link.since);
+                match sent {
+                    Some(sent) => position.acknowledged(link.key.id(), sent),
+                    None => position.acknowledged_unchecked(inbox.as_deref()),
+                };
+                subscriber.has_new_position |= inbox.is_some();
             }
             log.set(link, group, handled);
         }
@@ -475,6 +471,9 @@ impl Outbox {
     pub(super) fn withdraw(&mut self, sequence: u64, group: &Group, out: &mut LogOutput) {
         let key = QueueKey::own(group.clone());
         if let Some(queue) = self.queues.get_mut(&key).filter(|queue| queue.holds(sequence)) {
+            if let Some(link) = self.logs.links.get(sequence) {
+                self.copies.make_partial(sequence, link.key.id());
+            }
             let is_new = self.logs.links.detached.insert((sequence, group.clone()));
             let count = out.actions.len();
             queue.settle_any(group, sequence, Settled::Handled, &mut out.actions);

@@ -7,6 +7,9 @@
 //! That holds only for a message that the inbox has recorded in this delivery. A duplicate is older than the heads that it
 //! names. So a message that the inbox may have already travels with a *bookmark*: a new id, which the inbox records in any
 //! case, and which becomes the head in the message's place.
+//!
+//! A message without an envelope vouches for nothing. Its head is a bookmark that no inbox has, so that the first delivery or
+//! probe with an envelope begins a catch-up.
 
 use std::collections::BTreeMap;
 
@@ -71,9 +74,7 @@ impl Bookmarks {
     /// Names the run, unless it has a name. The node `me` never begins two runs with the same `sequence`.
     pub(super) fn begin(&mut self, me: NodeId, sequence: u64) {
         self.publisher.get_or_insert_with(|| {
-            let mut bytes = *Digest::of(format!("{me} {sequence}").as_bytes()).as_bytes();
-            bytes.iter_mut().zip(BOOKMARK).for_each(|(byte, fixed)| *byte = *fixed);
-            NodeId::from_bytes(bytes)
+            bookmark_publisher(*Digest::of(format!("{me} {sequence}").as_bytes()).as_bytes())
         });
     }
 
@@ -82,6 +83,11 @@ impl Bookmarks {
         *last += 1;
         Some(MessageId { publisher: self.publisher?, sequence: *last })
     }
+}
+
+fn bookmark_publisher(mut bytes: [u8; 32]) -> NodeId {
+    bytes.iter_mut().zip(BOOKMARK).for_each(|(byte, fixed)| *byte = *fixed);
+    NodeId::from_bytes(bytes)
 }
 
 /// Whether a head is a bookmark, and no message.
@@ -123,6 +129,18 @@ impl Position {
         self.heads.retain(|head| *head != id && sent.after.iter().all(|named| named != *head));
         self.heads.push(id);
         true
+    }
+
+    /// Records that a message without an envelope was acknowledged, by a subscriber that should have `inbox`.
+    pub(super) fn acknowledged_unchecked(&mut self, inbox: Option<&str>) -> bool {
+        let Some(inbox) = inbox.map(str::to_owned) else { return false };
+        self.inbox = Some(inbox);
+
+        // A catch-up that is under way may have passed the message, and must not remove its head. So each has a new one.
+        let publisher = bookmark_publisher([0; 32]);
+        let after = self.heads.iter().copied().filter(|head| head.publisher == publisher).collect();
+        let replacing = FromLog { inbox: self.inbox.clone(), after, ..FromLog::default() };
+        self.acknowledged(MessageId { publisher, sequence: self.rank }, &replacing)
     }
 
     /// The rank of a message that has waited `since`, and is acknowledged now. Ranks have the order in which the inbox has

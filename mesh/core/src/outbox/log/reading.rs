@@ -15,11 +15,12 @@ use super::jobs::may_inherit;
 use super::links::{Link, LinkDetails};
 use super::store::{Part, Progress, Request, Row, Scan, State};
 use super::{
-    Log, LogContext, LogOutput, PAGE, RECIPIENT_DELAY, RESULT_DELAY, RETRY_DELAY, bereft_queue,
-    lacks_subscription, unclaimed_queue, versions,
+    Log, LogContext, LogOutput, PAGE, RECIPIENT_DELAY, RESULT_DELAY, RETRY_DELAY, SUBSCRIPTIONS,
+    bereft_queue, lacks_subscription, unclaimed_queue, versions,
 };
 use crate::outbox::carried::is_parked_across_gap;
-use crate::outbox::transactional::WRITER_DIGITS;
+use crate::outbox::copies::partial_id;
+use crate::outbox::transactional::{WRITER_DIGITS, outbox_of};
 use crate::outbox::{
     MessageOrigin, Outbox, OutboxTime, PublishedFrom, PublishedThrough, QueueKey, SitePublishError,
     Subscriptions,
@@ -108,6 +109,8 @@ pub(super) struct Loading {
     pub(super) has_uncopied: bool,
     /// The sequence of the last row that a reading has given a place.
     last_placed: u64,
+    /// Whether this run has found a row that the queue lacks.
+    has_lacked: bool,
     /// One of its messages, if they have lost their subscriber.
     sample: Option<(PublishedFrom, Subject)>,
 }
@@ -123,6 +126,8 @@ pub(super) struct Checked {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
     is_copied: bool,
+    /// Whether the copy lacks a queue that needs the row.
+    is_partial: bool,
     is_first: bool,
     formerly: Vec<Group>,
     since: u64,
@@ -273,12 +278,18 @@ impl Log {
     /// Changes the progress of `row` in `queue`.
     pub(super) fn record(&mut self, row: &mut Row, queue: &Group, progress: Option<Progress>) {
         let is_waiting = progress.as_ref().is_some_and(|one| one.state == State::Waiting);
-        self.write_within(if is_waiting { RECIPIENT_DELAY } else { RESULT_DELAY });
+        let may_wait = is_waiting && self.has_stored_history();
+        self.write_within(if may_wait { RECIPIENT_DELAY } else { RESULT_DELAY });
         match &progress {
             Some(progress) => row.progress.insert(queue.clone(), progress.clone()),
             None => row.progress.remove(queue),
         };
         self.changes.set(&row.key, queue.clone(), progress);
+    }
+
+    /// Whether the database has the present subscriptions.
+    fn has_stored_history(&self) -> bool {
+        !self.has_new_history && !self.changes.values.contains_key(SUBSCRIPTIONS)
     }
 
     /// The groups that may have handled `row` in the place of `queue`. Its progress does not name them all: the results of a
@@ -287,8 +298,10 @@ impl Log {
         let mut groups = row.progress.get(queue).map(formerly).unwrap_or_default();
         for former in self.history.predecessors(&queue.declared(), subject) {
             let former = Group { site: queue.site.clone(), ..former.clone() };
-            // If it has a result of its own, the message goes to both on purpose.
-            if !row.progress.contains_key(&former) && !groups.contains(&former) {
+            // If it has a result of its own, and the two have once subscribed together, the message may be for both.
+            let is_for_both = row.progress.contains_key(&former)
+                && !self.history.never_beside(&queue.declared()).contains(&former.declared());
+            if !is_for_both && !groups.contains(&former) {
                 groups.push(former);
             }
         }
@@ -453,6 +466,9 @@ impl Outbox {
         log.reading.counted = log.reading.counted.max(last);
         log.reading.has_caught_up |= is_last;
         log.reading.has_news |= !is_last;
+        if is_last && log.reading.again.is_some_and(|(_, is_for_all)| is_for_all) {
+            self.withdraw_orphans(log, cx, out);
+        }
         let mut loadings = log.subscribers.values_mut().map(|subscriber| &mut subscriber.loading);
         log.reading.again = match log.reading.again {
             Some(_) if is_last => {
@@ -514,7 +530,7 @@ impl Outbox {
         let Checked { from, subject, provider } = checked;
         let subscriptions = cx.routes.router().subscriptions;
         let mut queues = checked.recipients(cx)?;
-        if from.origin == MessageOrigin::Mesh && !was_copied {
+        if from.origin == MessageOrigin::Mesh {
             queues.extend(log.bereft_queues(subject, &queues, subscriptions));
         }
         // The site had a subscriber when the message was accepted, and may have one again.
@@ -524,15 +540,23 @@ impl Outbox {
             queues.extend(declared.iter().map(bereft_queue));
         }
 
+        // If the copy waits for a group that is gone, another one may be its new name, and not have handled the message.
+        let open = row.progress.iter().filter(|(_, progress)| progress.state.is_open());
+        let strays = open.filter(|(queue, _)| was_copied && !subscriptions.takes(queue, subject));
+        let strays: Vec<String> = strays.map(|(queue, _)| queue.to_string()).collect();
         for queue in queues {
-            if !row.progress.contains_key(&queue) {
-                // An inbox skips the message, and only its acknowledgement lets the log notice a restore.
-                let has_inbox =
-                    log.subscribers.get(&queue).is_some_and(|it| it.position.inbox.is_some());
-                let is_handled = was_copied && !has_inbox;
-                let state = if is_handled { State::Handled } else { State::Waiting };
-                log.record(row, &queue, Some(log.progress(state, row, cx)));
+            if row.progress.contains_key(&queue) {
+                continue;
             }
+            // An inbox skips the message, and only its acknowledgement lets the log notice a restore.
+            let progress = if !was_copied || lacks_subscription(&queue) || log.knows_inbox(&queue) {
+                Progress { note: strays.join(" "), ..log.progress(State::Waiting, row, cx) }
+            } else if strays.is_empty() {
+                log.progress(State::Handled, row, cx)
+            } else {
+                continue;
+            };
+            log.record(row, &queue, Some(progress));
         }
         if row.progress.is_empty() {
             // A site without an instance of the subscriber gets no messages from before it has one.
@@ -624,6 +648,7 @@ impl Outbox {
             }
             let loading = &mut self.subscriber(log, queue).loading;
             loading.limit = limit;
+            loading.has_lacked = true;
             if lacks_subscription(queue) {
                 loading.sample = Some((checked.from.clone(), checked.subject.clone()));
             }
@@ -642,8 +667,11 @@ impl Outbox {
         }
 
         // Without recorded recipients, the next reader takes the queues that a copy lacks for handled.
-        let copies_all =
-            !is_recorded && is_whole && taking.iter().any(|(.., needs_copy)| *needs_copy);
+        // It also needs the stored subscriptions, to find the successor of a group that the copy has.
+        let copies_all = !is_recorded
+            && is_whole
+            && log.has_stored_history()
+            && taking.iter().any(|(.., needs_copy)| *needs_copy);
         let mut sorted: BTreeMap<Kind, Vec<Group>> = BTreeMap::new();
         for (queue, progress, needs_copy) in taking {
             if needs_copy && !is_recorded && !copies_all {
@@ -660,6 +688,7 @@ impl Outbox {
                     && writer.bytes().all(|byte| byte.is_ascii_hexdigit()));
             let kind = Kind {
                 is_copied,
+                is_partial: false,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
                 formerly: if is_unsent {
                     Vec::new()
@@ -670,7 +699,12 @@ impl Outbox {
             };
             sorted.entry(kind).or_default().push(queue.clone());
         }
-        sorted
+
+        let open = row.progress.values().filter(|one| one.state.is_open()).count();
+        let marked = |(kind, queues): (Kind, Vec<Group>)| {
+            (Kind { is_partial: queues.len() < open, ..kind }, queues)
+        };
+        sorted.into_iter().map(marked).collect()
     }
 
     /// Gives a row one place in `queues`.
@@ -696,7 +730,7 @@ impl Outbox {
 
         let (subject, through) = (&checked.subject, checked.from.through.as_ref());
         let sequence = if kind.is_copied {
-            self.copy(&link.stamp(), (row, checked), taken, groups, out)
+            self.copy((&link.stamp(), kind.is_partial), (row, checked), taken, groups, out)
         } else {
             // Only a first delivery from the node's disk takes room from new messages.
             let account = if log.is_on_node() && first.state != State::Again {
@@ -747,22 +781,22 @@ impl Outbox {
     /// Accepts a copy, if the node's disk has room for it.
     fn copy(
         &mut self,
-        stamp: &Stamp,
+        (stamp, is_partial): (&Stamp, bool),
         (row, checked): (&Row, &Checked),
         taken: OutboxTime,
         groups: BTreeSet<Group>,
         out: &mut LogOutput,
     ) -> Option<u64> {
         let through = checked.from.through.clone();
-        let through =
-            through.map(|through| PublishedThrough { relayed: Some(stamp.id), ..through });
+        let relayed = Some(if is_partial { partial_id(stamp.id) } else { stamp.id });
+        let through = through.map(|through| PublishedThrough { relayed, ..through });
         let (subject, body) = (checked.subject.clone(), stamp.wrap(&row.body));
         let sequence = self.publish(taken, &subject, body.len(), &groups, through.as_ref()).ok()?;
         out.copies.push(CopiedMessage { sequence, subject, body, taken, through, groups });
         Some(sequence)
     }
 
-    /// Links the copies of a row that an earlier run has left on the node's disk. Returns whether it has had any.
+    /// Links the copies of a row that an earlier run has left on the node's disk. Returns whether it has had a whole one.
     fn link_copies(
         &mut self,
         log: &mut Log,
@@ -772,7 +806,7 @@ impl Outbox {
         out: &mut LogOutput,
     ) -> bool {
         let id = row.key.id();
-        let was_copied = self.copies.contains(id);
+        let was_copied = self.copies.is_whole(id);
         let is_new = row.progress.is_empty();
         self.copies.forget(id);
         for sequence in self.copies.sequences_of(id) {
@@ -785,7 +819,11 @@ impl Outbox {
             self.logs.links.insert(sequence, link, None);
 
             for (queue, parked) in self.holders_of(sequence) {
-                self.subscriber(log, &queue);
+                // It would overtake an earlier row. An inbox recognizes the message in its new place.
+                let is_ahead = self.subscriber(log, &queue).loading.has_lacked
+                    && parked.is_none()
+                    && log.knows_inbox(&queue)
+                    && !is_carried(&queue, cx);
                 let known = row.progress.get(&queue).map(|progress| progress.state);
                 let held = self.queues.get_mut(&QueueKey::own(queue.clone()));
                 if let Some((held, progress)) = held.zip(row.progress.get(&queue)) {
@@ -798,13 +836,43 @@ impl Outbox {
                         None => waiting.clone(),
                     };
                     log.record(row, &queue, Some(progress));
-                } else if !known.is_some_and(State::is_open) {
-                    // Another leader has settled it meanwhile, or handed it over.
+                }
+                // Another leader may have settled it meanwhile, or handed it over.
+                if is_ahead || row.progress.get(&queue).is_none_or(|one| !one.state.is_open()) {
                     self.withdraw(sequence, &queue, out);
                 }
             }
         }
         was_copied
+    }
+
+    /// Deletes the copies that have neither a row nor a subscriber, which would use up their queue's space for good. Another
+    /// leader has settled such a row, or a restore has taken it back.
+    fn withdraw_orphans(&mut self, log: &Log, cx: LogContext<'_>, out: &mut LogOutput) {
+        // A copy does not name its database.
+        let mut siblings = self.logs.open.values().filter(|it| it.name.store == log.name.store);
+        if siblings.any(|sibling| !sibling.reading.has_caught_up) {
+            return;
+        }
+
+        let is_own = |sequence: &u64| {
+            let held = self.messages.get(*sequence);
+            let through = held.and_then(|held| self.space.through(held.account));
+            through.and_then(|it| outbox_of(cx.desired, &it.provider)).as_ref()
+                == Some(&log.name.store)
+        };
+        let unlinked = self.copies.sequences().filter(|it| self.logs.links.get(*it).is_none());
+        let subscriptions = cx.routes.router().subscriptions;
+        for sequence in unlinked.filter(is_own).collect::<Vec<_>>() {
+            for (queue, _) in self.holders_of(sequence) {
+                let held = self.queues.get(&QueueKey::own(queue.clone()));
+                let subject = held.and_then(|held| held.subject(sequence));
+                let is_refused = subject.is_some_and(|it| !subscriptions.takes(&queue, &it));
+                if is_refused && !is_carried(&queue, cx) {
+                    self.withdraw(sequence, &queue, out);
+                }
+            }
+        }
     }
 
     /// Follows the queues that have begun to need copies, and those whose group may have returned.

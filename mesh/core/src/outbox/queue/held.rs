@@ -15,7 +15,7 @@ const EXPIRE_AT_ONCE: usize = 1024;
 /// A message that waits for an operator.
 #[derive(Debug)]
 pub(super) struct Parked {
-    subject: Subject,
+    pub(super) subject: Subject,
     /// The last failure of its handler.
     why: String,
 }

@@ -1,0 +1,58 @@
+//! The inboxes that the manifests declare.
+//!
+//! A log learns an inbox from its subscriber. The manifest counts only for a message that has arrived without an envelope, as
+//! at a node of 0.3: the log then checks that inbox as soon as it can be asked.
+
+use std::collections::BTreeMap;
+
+use wattle_contracts::id::{ComponentId, LocalName};
+use wattle_contracts::message::Group;
+use wattle_contracts::record::App;
+
+use super::{Log, LogContext, versions};
+
+/// The last declared inbox of each group that has one.
+#[derive(Debug, Default)]
+pub(super) struct DeclaredInboxes(BTreeMap<Group, ComponentId>);
+
+impl DeclaredInboxes {
+    pub(super) fn update(&mut self, cx: LogContext<'_>) {
+        for app in cx.desired.apps() {
+            for name in app.subscriptions.iter().map(|subscription| &subscription.group) {
+                // During an update, a node may run a version without the inbox.
+                let mut all = versions(cx.desired, &app.name).filter_map(|it| inbox_in(it, name));
+                let inbox = all.next().flatten().filter(|first| all.all(|it| it == Some(first)));
+
+                let group = Group::new(app.name.clone(), name.clone());
+                match inbox.map(|inbox| ComponentId::new(app.name.clone(), inbox.clone())) {
+                    Some(store) => self.0.insert(group, store),
+                    None => self.0.remove(&group),
+                };
+            }
+        }
+    }
+}
+
+/// The inbox of `group`, if `app` has such a group.
+fn inbox_in<'a>(app: &'a App, group: &LocalName) -> Option<Option<&'a LocalName>> {
+    let own = app.subscriptions.iter().filter(|subscription| subscription.group == *group);
+    own.map(|subscription| subscription.inbox.as_ref()).max()
+}
+
+impl Log {
+    /// The name of the inbox that records the messages of `queue`, unless its subscriber has named another store.
+    pub(super) fn declared_inbox(&self, queue: &Group) -> Option<String> {
+        let store = self.inboxes.0.get(&queue.declared())?.to_string();
+        match self.subscribers.get(queue).and_then(|one| one.position.inbox.as_ref()) {
+            Some(named) => (named.split(' ').next() == Some(&store)).then(|| named.clone()),
+            // A site may stay on an earlier version for long.
+            None => queue.site.is_none().then_some(store),
+        }
+    }
+
+    /// Whether an inbox has recorded all that `queue` has handled of the copies on this node. Those of 0.3 may be older than it.
+    pub(super) fn knows_inbox(&self, queue: &Group) -> bool {
+        self.subscribers.get(queue).is_some_and(|one| one.position.inbox.is_some())
+            || (self.has_run_before && self.declared_inbox(queue).is_some())
+    }
+}
