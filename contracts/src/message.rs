@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::address::Address;
 pub use self::envelope::{Envelope, FromLog, MessageIds};
-pub use self::inbox::{InboxEntry, InboxKey, InboxVerdict};
+pub use self::inbox::{BatchOutcome, InboxEntry, InboxKey, InboxVerdict};
 pub use self::outbox_call::{
     MessageDestination, MessageTime, OutboxError, OutboxPlan, OutboxRequest, OutboxStep,
     OutcomeReply,

@@ -85,6 +85,11 @@ impl ActiveCall {
 
     /// Counts an outbound call, and returns its context.
     pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
+        self.transactions.leave_inbox()?;
+        self.count_outbound()
+    }
+
+    fn count_outbound(&mut self) -> Result<CallContext, CallError> {
         let Some(left) = self.outbound_left.checked_sub(1) else {
             let message = format!(
                 "{} exceeded its limit of {} outbound calls per call",
@@ -280,6 +285,12 @@ impl State {
     pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
         self.call.host_calls += 1;
         self.call.outbound()
+    }
+
+    /// The same for a step of a transaction that the call is in already.
+    pub(crate) fn outbound_in_transaction(&mut self) -> Result<CallContext, CallError> {
+        self.call.host_calls += 1;
+        self.call.count_outbound()
     }
 }
 

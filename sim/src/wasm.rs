@@ -6,6 +6,7 @@
 //! call, its clocks are the node's, and its randomness comes from the seed. So the same seed gives the same
 //! run, including each component's results.
 
+mod batch;
 mod code;
 mod compiler;
 mod guests;
@@ -17,6 +18,7 @@ mod tasks;
 
 use std::sync::Arc;
 
+pub(crate) use self::batch::MessageBatch;
 pub(crate) use self::code::is_http;
 pub use self::code::{Code, CodeError};
 pub(crate) use self::guests::{GuestOutput, Guests, Job};
@@ -45,8 +47,8 @@ pub(crate) enum Input {
     Text(Arc<str>),
     /// Values in their wire encoding.
     Bytes(Arc<[u8]>),
-    /// A message.
-    Message(Arc<Message>),
+    /// A message and its followers.
+    Messages(Arc<MessageBatch>),
     /// A firing of a timer.
     Timer(Arc<TimerFiring>),
     /// An HTTP request ([`http`]).

@@ -9,6 +9,7 @@
 
 use serde_json::json;
 
+use crate::call::CallError;
 use crate::provider::{SqlStatement, SqlValue};
 
 const IS_INSTALLED: &str = "SELECT 1 FROM sqlite_schema WHERE name = 'wattle_inbox_recorded'";
@@ -106,6 +107,27 @@ pub enum InboxVerdict {
     Inherited,
     /// The message is new.
     New,
+}
+
+/// The result of a *batch*: consecutive messages of a delivery that share one transaction of their inbox.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BatchOutcome {
+    /// The transaction has ended. The messages after the last one are still to be handled.
+    Ended {
+        /// Number of messages before the last one. They are handled and committed.
+        earlier: usize,
+        /// The result of the last message.
+        last: Result<(), CallError>,
+    },
+    /// The transaction was lost, or its commit has failed. It is unknown which of its messages is at fault, if any.
+    Undone,
+}
+
+/// The outcome of a message that was handled alone.
+impl From<Result<(), CallError>> for BatchOutcome {
+    fn from(last: Result<(), CallError>) -> Self {
+        Self::Ended { earlier: 0, last }
+    }
 }
 
 impl InboxEntry {

@@ -17,6 +17,10 @@ const END: &str = "*/";
 /// Maximum length of the comment, in bytes: it has three numbers, each followed by a space.
 const MAX_COMMENT: usize = START.len() + 3 * 21 + END.len();
 
+/// The counters of a new connection.
+const INITIAL: SqlCounters =
+    SqlCounters { rowid: Some(0), changes: Some(0), total_changes: Some(0) };
+
 /// The values of SQLite's functions. One is `None` if it is unknown, since an older node has run a statement.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SqlCounters {
@@ -69,11 +73,14 @@ impl SqlCounters {
 
 impl Default for SqlSessionCounters {
     fn default() -> Self {
-        Self(Mutex::new(SqlCounters { rowid: Some(0), changes: Some(0), total_changes: Some(0) }))
+        Self(Mutex::new(INITIAL))
     }
 }
 
 impl SqlSessionCounters {
+    /// The savepoint at which another message's handler takes over an inbox's transaction. It resets the counters.
+    pub const NEXT_HANDLER: &str = "SAVEPOINT wattle_message";
+
     /// Adds the counters to `operation`, if it may use them. Returns whether its reply must pass through [`Self::update`].
     pub fn attach(&self, operation: &mut SqlOperation) -> bool {
         let (SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement)) = operation else {
@@ -81,6 +88,9 @@ impl SqlSessionCounters {
         };
         let own = statement.text.strip_prefix(SqlStatement::RECOVERABLE).unwrap_or(&statement.text);
         let start = statement.text.len() - own.len();
+        if own == Self::NEXT_HANDLER {
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = INITIAL;
+        }
 
         // A node does not recognize `VACUUM` after a comment.
         let verb = SqlDialect::Sqlite.tokens(own).find(|token| *token != ";");

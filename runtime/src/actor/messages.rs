@@ -1,6 +1,6 @@
 //! Messages into a component: `wattle:messaging/incoming-handler`.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use wasmtime::PoolConcurrencyLimitError;
@@ -11,6 +11,7 @@ use wattle_contracts::wire::reasons::Reason;
 
 use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
 use super::{Actor, Export};
+use crate::host::inbox::InboxTransaction;
 use crate::host_services::{CallContext, IncomingMessage, OutageWatch};
 use crate::state::State;
 
@@ -45,39 +46,39 @@ impl Actor {
     pub fn handle_message(
         &self,
         mut context: CallContext,
-        message: IncomingMessage,
+        mut message: IncomingMessage,
     ) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
-            let (interface, export) = self.message_handler()?;
-            let IncomingMessage { subject, body, id, site, inbox, reply } = message;
-            let id = id
-                .map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
-            let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
-            let message =
-                Delivery { interface, message: Message { subject, body, id }, reply_to, site };
             let watch = OutageWatch::begin(&mut context);
-            let handled = match inbox {
-                None => {
-                    let prepare = |state: &mut State| *state.reply_slot() = reply.map(Box::new);
-                    self.call_handler(context, export, message, "the message", prepare).await
-                }
+            let handled = match message.inbox.take() {
+                None => self.pass_message(context, message, None).await,
                 // Boxed, to keep each message's future small.
-                Some(entry) => Box::pin(self.handle_once(context, export, message, entry)).await,
+                Some(entry) => Box::pin(self.handle_once(context, message, entry)).await,
             };
-            let outage = watch.end();
-            handled.map_err(|error| {
-                if Reason::Rejected.matches(&error.message) {
-                    return error;
-                }
-                // A failed call of another component traps the handler with that call's error.
-                let trapped =
-                    || OutageWatch::is_outage(&error.message).then(|| error.message.clone());
-                match outage.or_else(trapped) {
-                    Some(outage) => OutageWatch::explain(&outage, error),
-                    None => error,
-                }
-            })
+            explain(watch, handled)
         })
+    }
+
+    /// Calls the handler, in the transaction of its `inbox` if it has one.
+    pub(super) async fn pass_message(
+        &self,
+        context: CallContext,
+        message: IncomingMessage,
+        inbox: Option<Arc<InboxTransaction>>,
+    ) -> Result<(), CallError> {
+        let (interface, export) = self.message_handler()?;
+        let IncomingMessage { subject, body, id, site, reply, .. } = message;
+        let id =
+            id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
+        let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
+        let message =
+            Delivery { interface, message: Message { subject, body, id }, reply_to, site };
+
+        let prepare = |state: &mut State| {
+            *state.reply_slot() = reply.map(Box::new);
+            state.transactions().inbox = inbox;
+        };
+        self.call_handler(context, export, message, "the message", prepare).await
     }
 
     fn message_handler(&self) -> Result<(MessageInterface, &Export), CallError> {
@@ -106,12 +107,22 @@ impl Actor {
         let trace = context.trace;
         let mut seat = self.instances.seat(&self.shared, context)?;
         prepare(seat.state_mut()?);
+        // A reused instance can write to its sockets without an outbound call.
+        if seat.state()?.network.is_some() {
+            seat.state_mut()?.transactions().leave_inbox()?;
+        }
         let deadline = seat.state()?.deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;
             arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await
         });
         let called = called.await;
+        // The host has stopped it, so this is not a failure to count or to log.
+        let inbox = seat.state_mut()?.transactions().inbox.as_deref();
+        inbox
+            .map_or(Ok(()), InboxTransaction::check_stopped)
+            .inspect_err(|_| self.count_fuel(&seat))?;
+
         let not_begun = matches!(
             &called,
             Ok(Err(error)) if error.downcast_ref::<PoolConcurrencyLimitError>().is_some()
@@ -130,6 +141,22 @@ impl Actor {
             self.shared.failed(trace, &export.name, CallError::new(ErrorKind::Trapped, message))
         })
     }
+}
+
+/// Ends the `watch` of a message, and adds an outage that it has seen to the message's error.
+pub(super) fn explain(watch: OutageWatch, handled: Result<(), CallError>) -> Result<(), CallError> {
+    let outage = watch.end();
+    handled.map_err(|error| {
+        if Reason::Rejected.matches(&error.message) {
+            return error;
+        }
+        // A failed call of another component traps the handler with that call's error.
+        let trapped = || OutageWatch::is_outage(&error.message).then(|| error.message.clone());
+        match outage.or_else(trapped) {
+            Some(outage) => OutageWatch::explain(&outage, error),
+            None => error,
+        }
+    })
 }
 
 /// Maps the error of a handler that has started. An unreachable or overloaded callee must not make

@@ -68,13 +68,18 @@ impl Shared {
         }
     }
 
+    /// The time on a monotonic clock, which is virtual in a rehearsal.
+    pub(super) fn now(&self) -> Duration {
+        match self.host_services.clock_and_random() {
+            Some(rehearsed) => Duration::from_nanos(rehearsed.monotonic()),
+            None => self.lines.since.elapsed(),
+        }
+    }
+
     /// Logs a line of the component, subject to its rate limit, because all components share the log.
     pub(crate) fn log(&self, trace: TraceContext, level: LogLevel, context: &str, message: &str) {
-        let Lines { since, second, count } = &self.lines;
-        let now = match self.host_services.clock_and_random() {
-            Some(rehearsed) => Duration::from_nanos(rehearsed.monotonic()).as_secs(),
-            None => since.elapsed().as_secs(),
-        };
+        let Lines { second, count, .. } = &self.lines;
+        let now = self.now().as_secs();
         // A race at the start of a second may let a few extra lines through, which is acceptable.
         if second.swap(now, Ordering::Relaxed) != now {
             count.store(0, Ordering::Relaxed);

@@ -160,13 +160,13 @@ impl State {
         transaction: &Resource<Transaction>,
         statement: SqlStatement,
     ) -> wasmtime::Result<Result<SqlReply, SqlError>> {
-        let context = self.outbound()?;
+        let context = self.outbound_in_transaction()?;
         let Transaction(transaction) = self.table().get(transaction)?.clone();
         Ok(noted(&context, transaction.run(&context, statement).await))
     }
 
     async fn end(&mut self, transaction: Resource<Transaction>, commit: bool) -> Outcome<()> {
-        let context = self.outbound()?;
+        let context = self.outbound_in_transaction()?;
         let Transaction(transaction) = self.table().delete(transaction)?;
         let ended = transaction.end(&context, commit).await;
         Ok(ended.inspect_err(|error| context.note_sql(error)).map_err(Into::into))

@@ -18,7 +18,7 @@ use wattle_mesh_core::timers::Firing;
 use super::calls::Calling;
 use super::{Cx, Machine, Wake};
 use crate::wasm::{
-    self, CallResults, GuestOutput, Guests, Input, Job, Message, QueuedOutboxCall,
+    self, CallResults, GuestOutput, Guests, Input, Job, MessageBatch, QueuedOutboxCall,
     QueuedPublication, TimerFiring,
 };
 
@@ -88,7 +88,7 @@ impl Machine {
         &mut self,
         delivery: u64,
         target: &ComponentId,
-        message: Message,
+        batch: &Arc<MessageBatch>,
         cx: &mut Cx<'_>,
     ) -> bool {
         if self.settings.code.is_none() {
@@ -99,7 +99,7 @@ impl Machine {
             source: Source::Messages,
             contract: &contract,
             function: DELIVERY_FUNCTION,
-            input: &Input::Message(Arc::new(message)),
+            input: &Input::Messages(Arc::clone(batch)),
             time: HANDLER,
         };
         self.begin_job(Ends::Handle(delivery), target, &job, cx)

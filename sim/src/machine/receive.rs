@@ -2,6 +2,7 @@
 //! acknowledging them. The subscriber's side of `mesh::net::messages`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
@@ -17,7 +18,7 @@ use crate::mutant::Mutant;
 use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
-use crate::wasm::Message;
+use crate::wasm::{Message, MessageBatch};
 
 /// The inbox of a node, and the deliveries that are being handled.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ struct ActiveDelivery {
     component: ComponentId,
     answers: Whom,
     handling: Handling,
+    /// The messages that the component has now.
+    batch: Option<Arc<MessageBatch>>,
 }
 
 #[derive(Debug)]
@@ -128,7 +131,7 @@ impl Machine {
         };
         self.receiving.next += 1;
         let id = self.receiving.next;
-        let active = ActiveDelivery { component, answers, handling };
+        let active = ActiveDelivery { component, answers, handling, batch: None };
         self.receiving.deliveries.insert(id, active);
         self.begin_next(id, cx);
     }
@@ -151,18 +154,24 @@ impl Machine {
                 Next::End => return self.end_if_done(id, cx),
             }
         };
-        let subject = one.handling.subject().to_string();
-        let (arrival, body) = one.handling.open(message, body);
-        let inbox = match inbox_entry(&self.desired, &component, &arrival, cx.wall) {
-            Ok(inbox) => inbox,
+        let handling = &one.handling;
+        let open = |(id, body): (MessageId, Vec<u8>)| -> Result<Message, CallError> {
+            let (arrival, body) = handling.open(id, body);
+            let inbox = inbox_entry(&self.desired, &component, &arrival, cx.wall)?;
+            let site = arrival.log.and_then(|log| log.site);
+            let site = site.unwrap_or_else(|| CellName::of(self.node.labels(id.publisher)));
+            let (subject, site) = (handling.subject().to_string(), Some(site.to_string()));
+            let id = Some(arrival.stamp.shown_id(id.publisher));
+            Ok(Message { subject, body, id, site, inbox, reply: None })
+        };
+        let first = match open((message, body)) {
+            Ok(first) => first,
             Err(error) => return self.handled_with(id, Err(error), cx),
         };
-        let site = arrival.log.and_then(|log| log.site);
-        let site = site.unwrap_or_else(|| CellName::of(self.node.labels(message.publisher)));
-        let site = Some(site.to_string());
-        let shown = arrival.stamp.shown_id(message.publisher);
-        let message = Message { subject, body, id: Some(shown), site, inbox, reply: None };
-        if !self.begin_handling(id, &component, message, cx) {
+        let followers = handling.followers().map(open).map_while(Result::ok).collect();
+        let batch = Arc::new(MessageBatch::new(first, followers));
+        one.batch = Some(Arc::clone(&batch));
+        if !self.begin_handling(id, &component, &batch, cx) {
             cx.wake(cx.now.plus(self.behaviour_of(&component).takes), Wake::Handle(id));
         }
     }
@@ -183,7 +192,12 @@ impl Machine {
     pub(super) fn handled_with(&mut self, id: u64, result: Result<(), CallError>, cx: &mut Cx<'_>) {
         let Receiving { inbox, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };
-        if let Err(error) = result {
+        let outcome = match one.batch.take() {
+            Some(batch) => batch.ended(result),
+            None => result.into(),
+        };
+        let Some(last) = one.handling.batch_ended(outcome) else { return self.begin_next(id, cx) };
+        if let Err(error) = last {
             one.handling.not_handled(&error);
         } else if let Some(remembered) = one.handling.handled(inbox) {
             let (group, message) = (one.handling.group().clone(), remembered.id);

@@ -23,7 +23,7 @@ use super::http::{BODY, pack_response, unpack_request};
 use super::store::client::BLOBSTORE;
 use super::store::server::serve_with;
 use super::tasks::Tasks;
-use super::{CallResults, Input, Message, TimerFiring, code, internal, time_of};
+use super::{CallResults, Input, TimerFiring, code, internal, time_of};
 use crate::simulated_mesh::event::SimEvent;
 
 /// The timeout of a call that nobody awaits, such as the rollback of a dropped transaction.
@@ -261,12 +261,9 @@ fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallF
         Input::Bytes(bytes) => {
             Box::pin(async move { actor.call(context, &contract, &function, &bytes).await })
         }
-        Input::Message(message) => Box::pin(async move {
-            let (subject, body) = (message.subject.clone(), message.body.clone());
-            let (id, site, inbox) = (message.id, message.site.clone(), message.inbox.clone());
-            let message = Message { subject, body, id, site, inbox, reply: None };
-            actor.handle_message(context, message).await.map(|()| Vec::new())
-        }),
+        Input::Messages(batch) => {
+            Box::pin(async move { batch.run(&actor, context).await.map(|()| Vec::new()) })
+        }
         Input::Timer(firing) => Box::pin(async move {
             actor.handle_timer(context, TimerFiring::clone(&firing)).await.map(|()| Vec::new())
         }),

@@ -12,7 +12,7 @@ Measures all rows, or the named ones:
   results    sale across same-node http websockets durable blobs bodies stores sql messages later
              adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
   lines      tcp quiet quiet-30 thin satellite
-             replicas merge idle-stores new-replica bundles
+             replicas merge idle-stores new-replica backlog bundles
 `results` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.

@@ -52,6 +52,7 @@ mod sql;
 mod statistics;
 mod stores;
 mod streams;
+mod syncs;
 mod telemetry;
 mod threads;
 mod timed;

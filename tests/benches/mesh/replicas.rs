@@ -1,5 +1,6 @@
 //! Replicated stores on three nodes, compared with etcd, with JetStream, and with stores that are not replicated.
 
+mod backlog;
 mod copy;
 pub(crate) mod etcd;
 mod idle;
@@ -18,7 +19,7 @@ use crate::report::{Comparison, Report, Target};
 use crate::statistics::median;
 use crate::timed::{Timed, compared, in_turns};
 
-pub(crate) const ROWS: [&str; 4] = ["replicas", "merge", "idle-stores", "new-replica"];
+pub(crate) const ROWS: [&str; 5] = ["replicas", "merge", "idle-stores", "new-replica", "backlog"];
 
 const NEWS: &str = "[provider.news]\ncontract = \"wattle:messaging\"\nsubjects = [\"bench.>\"]\n";
 
@@ -39,6 +40,9 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     }
     if options.wants("new-replica") {
         copy::measure(options, report).await?;
+    }
+    if options.wants("backlog") {
+        backlog::measure(options, report).await?;
     }
     Ok(())
 }

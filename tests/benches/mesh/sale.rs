@@ -11,7 +11,8 @@ use crate::commands::Options;
 use crate::helper::Helper;
 use crate::load::{self, Exchange, Expected};
 use crate::node::{Node, Site, run, wait};
-use crate::report::{Report, Target};
+use crate::report::{Comparison, Report, Target};
+use crate::syncs::SyncTrace;
 use crate::threads::Threads;
 use crate::timed::{Timed, compared, in_turns};
 use crate::{native_till, places};
@@ -83,6 +84,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 async fn without_replicas(options: &Options, report: &mut Report) -> Result<()> {
     let site = Site::at(places::on_disk("sale")?)?;
     let (till, office) = open_shop(&site).await?;
+    count_syncs(options, report, &till).await?;
     // The office is another machine, so its work is not part of a sale. The messages wait for it.
     drop(office);
 
@@ -95,6 +97,36 @@ async fn without_replicas(options: &Options, report: &mut Report) -> Result<()> 
         ("one sale, p50 (axum and rusqlite)", 1, Target::AtMost(2.0)),
     ];
     compare(options, report, till.http().await?, rows).await
+}
+
+/// Counts the till's syncs while it sells one item at a time, and delivers the sales to the office.
+async fn count_syncs(options: &Options, report: &mut Report, till: &Node) -> Result<()> {
+    let what = "syncs of the till for one sale, until the office has booked it";
+    // The log writes its results four times a second, and SQLite has checkpoints.
+    let target = Target::Below(1.1, "syncs");
+    let trace = match SyncTrace::start(till) {
+        Ok(trace) => trace,
+        Err(error) => {
+            report.compare(Comparison::missing(what, target, &error.to_string()));
+            return Ok(());
+        }
+    };
+
+    let gateway = till.http().await?;
+    let time = Duration::from_secs(options.pick(10, 1));
+    let sales = load::put(gateway, SELL, 1, time).await?.times.len();
+    let sold = receipts(gateway).await?;
+    wait("the office to book them", async || {
+        let booked = count_in(&get(gateway, "bench", "/office").await.text)?;
+        ensure!(booked == sold, "it has {booked} of {sold}");
+        Ok(())
+    })
+    .await?;
+
+    let syncs = trace.count()?;
+    let each = syncs as f64 / sales as f64;
+    report.check(what, format!("{each:.2}: {syncs} for {sales} sales in {time:?}"), each, target);
+    Ok(())
 }
 
 /// Measures the example as it ships, at the till that leads the shop's database.

@@ -55,6 +55,7 @@ mod http_clients;
 mod http_proxy;
 mod https;
 mod import;
+mod inbox_batches;
 mod inference;
 mod input;
 mod integrations;

@@ -23,9 +23,13 @@ const FOR_TESTS: &[(&str, &str)] = &[
     ("nft", "nftables"),
 ];
 
-/// Servers that the benchmark compares with. With systemd, Debian's packages also start them as services.
-const FOR_BENCH: &[(&str, &str)] =
-    &[("pg_ctlcluster", "postgresql"), ("redis-server", "redis-server"), ("zstd", "zstd")];
+/// Servers and tools for the benchmark. With systemd, Debian's packages also start the servers as services.
+const FOR_BENCH: &[(&str, &str)] = &[
+    ("pg_ctlcluster", "postgresql"),
+    ("redis-server", "redis-server"),
+    ("strace", "strace"),
+    ("zstd", "zstd"),
+];
 
 /// NATS for the benchmark, unless `WATTLE_NATS_SERVER` names one.
 const NATS: &[(&str, &str)] = &[("nats-server", "nats-server")];

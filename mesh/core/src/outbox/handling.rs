@@ -1,13 +1,13 @@
 //! A delivery on the subscriber's node: chooses the next message to handle, and builds the reply.
 
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::time::Duration;
-use std::vec;
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{
-    Delivery, DeliveryReply, DeliveryStop, Envelope, FromLog, Group, MessageId, Stamp,
+    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, FromLog, Group, MessageId, Stamp,
 };
 use wattle_contracts::wire::reasons::Reason;
 
@@ -24,6 +24,9 @@ pub(super) const DELIVERY_TIME_SLICE: Duration = Duration::from_secs(5);
 /// The driver must pass each message from [`Handling::next`] to the component and report the
 /// result, until there are no more. It must store each handled message on disk, and report that
 /// too. When [`Handling::is_done`], it sends the reply. It must always call [`Handling::end`].
+///
+/// A driver may offer the component the message's [`Handling::followers`] too. It then gets the result to report from
+/// [`Handling::batch_ended`].
 #[derive(Debug)]
 pub struct Handling {
     group: Group,
@@ -31,10 +34,14 @@ pub struct Handling {
     publisher: NodeId,
     subject: Subject,
     floor: u64,
-    messages: vec::IntoIter<(u64, Vec<u8>)>,
+    messages: VecDeque<(u64, Vec<u8>)>,
     begun: Time,
     /// The message that the component is handling.
     current: Option<Memory>,
+    /// A copy of that message if it has followers, since their batch may be undone.
+    first_of_batch: Option<(u64, Vec<u8>)>,
+    /// Whether a batch was undone. The remaining messages get a transaction each, which shows the one that is at fault.
+    is_one_by_one: bool,
     handled: u32,
     /// Number of handled messages that are not on disk yet.
     unwritten: usize,
@@ -106,9 +113,11 @@ impl Handling {
             publisher,
             subject,
             floor,
-            messages: messages.into_iter(),
+            messages: messages.into(),
             begun: now,
             current: None,
+            first_of_batch: None,
+            is_one_by_one: false,
             handled: 0,
             unwritten: 0,
             write_error: None,
@@ -132,7 +141,7 @@ impl Handling {
         if self.is_over || self.current.is_some() {
             return Next::End;
         }
-        let Some((sequence, body)) = self.messages.next() else { return self.stop(None) };
+        let Some((sequence, body)) = self.messages.pop_front() else { return self.stop(None) };
         let memory = self.memory(sequence, &body);
         let known_as = match memory {
             Memory::Single(sequence) => Some(self.id(sequence)),
@@ -152,7 +161,35 @@ impl Handling {
             return self.stop(Some(DeliveryStop::NotHere));
         }
         self.current = Some(memory);
+        let has_followers = self.sharing().next().is_some();
+        self.first_of_batch = has_followers.then(|| (sequence, body.clone()));
         Next::Handle(self.id(sequence), body)
+    }
+
+    /// The messages after that of [`Handling::next`] which may commit in one transaction with it.
+    pub fn followers(&self) -> impl Iterator<Item = (MessageId, Vec<u8>)> {
+        self.sharing().map(|(sequence, body)| (self.id(*sequence), body.clone()))
+    }
+
+    /// Records the outcome of a batch. Its last message becomes the one that the component is handling, and the driver
+    /// must report the returned result for it. With `None`, the driver goes on with [`Handling::next`].
+    pub fn batch_ended(&mut self, outcome: BatchOutcome) -> Option<Result<(), CallError>> {
+        let first = self.first_of_batch.take();
+        match (outcome, first) {
+            (BatchOutcome::Ended { earlier, last }, _) => {
+                for _ in 0..self.sharing().take(earlier).count() {
+                    self.messages.pop_front();
+                    self.handled += 1;
+                }
+                return Some(last);
+            }
+            (BatchOutcome::Undone, Some(first)) => self.messages.push_front(first),
+            // Without its body, the message can only be delivered again.
+            (BatchOutcome::Undone, None) => self.is_over = true,
+        }
+        self.current = None;
+        self.is_one_by_one = true;
+        None
     }
 
     /// The identity and the body of a message from [`Handling::next`], as its publisher gave them.
@@ -242,6 +279,14 @@ impl Handling {
     /// Lets the next delivery of the same publisher, group and subject begin.
     pub fn end(&self, inbox: &mut Inbox) {
         inbox.end(&self.group, self.publisher, &self.subject);
+    }
+
+    /// Only messages that nothing but their inbox remembers form a batch, so that one commit settles them all.
+    fn sharing(&self) -> impl Iterator<Item = &(u64, Vec<u8>)> {
+        let may_share = !self.is_one_by_one && matches!(self.current, Some(Memory::InInbox));
+        self.messages.iter().take_while(move |(sequence, body)| {
+            may_share && matches!(self.memory(*sequence, body), Memory::InInbox)
+        })
     }
 
     fn memory(&self, sequence: u64, body: &[u8]) -> Memory {

@@ -7,11 +7,14 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Receipt};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::message::{
+    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, MessageId, Receipt,
+};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Conditions, Handling, Inbox, Next, Pass, check_delivery, is_from_publisher, is_passed_on,
+    Arrival, Conditions, Handling, Inbox, Next, Pass, check_delivery, is_from_publisher,
+    is_passed_on,
 };
 
 use super::counts::one_more;
@@ -150,20 +153,17 @@ impl Messenger {
                 }
                 Next::End => break,
             };
-            let (arrival, body) = handling.open(id, body);
-            let is_question = arrival.is_question();
-            let site = arrival.log.as_ref().and_then(|log| log.site.clone()).or(site.clone());
-            let subject = handling.subject().clone();
-            let id = Some(arrival.stamp.shown_id(id.publisher));
-            let message = DeliveredMessage {
-                subject,
-                body,
-                id,
-                site,
-                arrival: Some(Box::new(arrival)),
-                trace,
-            };
-            if let Err(error) = self.inner.handler.handle(component, message).await {
+            let open = |(id, body)| delivered(handling, id, body, site.as_ref());
+            let message = DeliveredMessage { trace, ..open((id, body)) };
+            let is_question = message.arrival.as_deref().is_some_and(Arrival::is_question);
+            let followers = handling.followers().map(open).collect();
+
+            let outcome = self.inner.handler.handle_batch(component, message, followers).await;
+            if let BatchOutcome::Ended { earlier, .. } = outcome {
+                self.inner.counters.handled.fetch_add(earlier as u64, Ordering::Relaxed);
+            }
+            let Some(last) = handling.batch_ended(outcome) else { continue };
+            if let Err(error) = last {
                 if handling.not_handled(&error) {
                     one_more(&self.inner.counters.failed);
                     tracing::debug!(%component, %error, "a message was not handled");
@@ -189,5 +189,23 @@ impl Messenger {
 
     fn inbox(&self) -> MutexGuard<'_, Inbox> {
         self.inner.inbox.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Opens a message of `handling`, whose publisher is in the cell `site`.
+fn delivered(
+    handling: &Handling,
+    id: MessageId,
+    body: Vec<u8>,
+    site: Option<&CellName>,
+) -> DeliveredMessage {
+    let (arrival, body) = handling.open(id, body);
+    DeliveredMessage {
+        subject: handling.subject().clone(),
+        body,
+        id: Some(arrival.stamp.shown_id(id.publisher)),
+        site: arrival.log.as_ref().and_then(|log| log.site.as_ref()).or(site).cloned(),
+        arrival: Some(Box::new(arrival)),
+        trace: TraceContext::default(),
     }
 }

@@ -8,7 +8,9 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject};
-use wattle_contracts::message::{Group, MessageId, MessageRequestError, RequestFailure};
+use wattle_contracts::message::{
+    BatchOutcome, Group, MessageId, MessageRequestError, RequestFailure,
+};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_mesh_core::outbox::{
     Arrival, ClockNote, LogName, NodeReply, NodeTask, Origin, OutboxTime, PublishedThrough,
@@ -175,6 +177,17 @@ pub trait MessageHandler: Send + Sync + 'static {
         component: &'a ComponentId,
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>>;
+
+    /// Like [`Self::handle`], and may go on with `followers` in the same transaction of an inbox. The default
+    /// implementation takes none.
+    fn handle_batch<'a>(
+        &'a self,
+        component: &'a ComponentId,
+        message: DeliveredMessage,
+        _followers: Vec<DeliveredMessage>,
+    ) -> BoxFuture<'a, BatchOutcome> {
+        Box::pin(async move { self.handle(component, message).await.into() })
+    }
 
     /// What the logs on this node need to know. `None` if the node is stopping, and in the default implementation.
     fn log_state(&self) -> Option<LogState> {

@@ -1,6 +1,6 @@
 //! Passes the messages that reach this node to its components and brokers.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -10,17 +10,18 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::MessageRequestError;
+use wattle_contracts::message::{BatchOutcome, InboxEntry, MessageRequestError};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::request::handler_failure;
 use wattle_mesh_core::outbox::{LogName, inbox_entry};
 use wattle_mesh_net::{DeliveredMessage, LogState, MessageHandler};
 use wattle_node_local::timestamp;
 use wattle_node_stores::ProviderAccess as _;
-use wattle_runtime::{CallContext, IncomingMessage, ReplySlot};
+use wattle_runtime::{Actor, CallContext, IncomingMessage, ReplySlot};
 
 use super::CallRouter;
-use crate::telemetry::{call_spans, end_span};
+use crate::telemetry::{ActiveSpan, call_spans, end_span};
 
 /// Timeout for handling one message, unless its component has a shorter limit.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(240);
@@ -43,6 +44,24 @@ impl MessageHandler for LocalHandlers {
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(self.deliver(component, message, None))
+    }
+
+    fn handle_batch<'a>(
+        &'a self,
+        component: &'a ComponentId,
+        message: DeliveredMessage,
+        followers: Vec<DeliveredMessage>,
+    ) -> BoxFuture<'a, BatchOutcome> {
+        Box::pin(async move {
+            let router = self.router.upgrade().filter(|_| !followers.is_empty());
+            let actor = router.as_ref().and_then(|router| router.running.actor(component));
+            let Some((router, actor)) = router.zip(actor) else {
+                return self.deliver(component, message, None).await.into();
+            };
+            let call = deliver_batch(Arc::clone(&router), actor, message, followers);
+            // An error that is the first message's comes again when that is alone.
+            router.executor.run(component, call).await.unwrap_or(BatchOutcome::Undone)
+        })
     }
 
     fn log_state(&self) -> Option<LogState> {
@@ -90,35 +109,88 @@ impl LocalHandlers {
         message: DeliveredMessage,
         reply: Option<ReplySlot>,
     ) -> Result<(), CallError> {
-        let not_here = || {
-            let message = format!("`{component}` does not run on this node (any more)");
-            CallError::new(ErrorKind::Unreachable, message)
-        };
-        let router = self.router.upgrade().ok_or_else(not_here)?;
-        let entry =
-            |arrival| inbox_entry(&router.state.desired(), component, arrival, timestamp::now());
-        let inbox = message.arrival.as_deref().map(entry).transpose()?.flatten();
-        let mut trace = message.trace;
-        let start = || call_spans::handle_message(message.subject.as_str(), component);
-        let span = router.tracer.begin(&mut trace, start);
+        let router = self.router.upgrade().ok_or_else(|| not_here(component))?;
+        let inbox = entry_of(&router.state.desired(), component, &message)?;
+        let (context, span) = begin(&router, component, &message);
         let Some(actor) = router.running.actor(component) else {
             let given = if router.providers.has_outlet(component) {
                 router.providers.give_to_broker(component, message).await
             } else {
-                Err(not_here())
+                Err(not_here(component))
             };
             end_span(span, &given);
             return given;
         };
-        let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
-        let context = CallContext { trace, ..context };
-        let DeliveredMessage { subject, body, id, site, .. } = message;
-        let site = site.map(|cell| cell.to_string());
-        let message =
-            IncomingMessage { subject: subject.to_string(), body, id, site, inbox, reply };
+        let message = IncomingMessage { reply, ..incoming(message, inbox) };
         let call = async move { actor.handle_message(context, message).await };
         let handled = router.executor.run(component, call).await;
         end_span(span, &handled);
         handled
     }
+}
+
+/// Gives `actor` a message and its followers. The span of each ends when the next begins, and the last includes the commit.
+async fn deliver_batch(
+    router: Arc<CallRouter>,
+    actor: Arc<Actor>,
+    message: DeliveredMessage,
+    followers: Vec<DeliveredMessage>,
+) -> Result<BatchOutcome, CallError> {
+    // One version of the app names the inbox of all.
+    let desired = router.state.desired();
+    let component = actor.id();
+    let inbox = entry_of(&desired, component, &message)?;
+    let (context, mut span) = begin(&router, component, &message);
+
+    let outcome = {
+        let mut followers = followers.into_iter();
+        let mut followers = std::iter::from_fn(|| {
+            let follower = followers.next()?;
+            let inbox = entry_of(&desired, component, &follower).ok().flatten()?;
+            let (context, next) = begin(&router, component, &follower);
+            end_span(std::mem::replace(&mut span, next), &Ok::<(), CallError>(()));
+            Some((context, incoming(follower, Some(inbox))))
+        });
+        actor.handle_batch(context, incoming(message, inbox), &mut followers).await
+    };
+    let undone =
+        || Err(CallError::new(ErrorKind::Trapped, "its batch was undone, and is repeated"));
+    match &outcome {
+        BatchOutcome::Ended { last, .. } => end_span(span, last),
+        BatchOutcome::Undone => end_span(span, &undone()),
+    }
+    Ok(outcome)
+}
+
+fn entry_of(
+    desired: &DesiredState,
+    component: &ComponentId,
+    message: &DeliveredMessage,
+) -> Result<Option<InboxEntry>, CallError> {
+    let Some(arrival) = &message.arrival else { return Ok(None) };
+    inbox_entry(desired, component, arrival, timestamp::now())
+}
+
+/// The context and the span of a message's handler.
+fn begin(
+    router: &CallRouter,
+    component: &ComponentId,
+    message: &DeliveredMessage,
+) -> (CallContext, Option<ActiveSpan>) {
+    let mut trace = message.trace;
+    let start = || call_spans::handle_message(message.subject.as_str(), component);
+    let span = router.tracer.begin(&mut trace, start);
+    let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
+    (CallContext { trace, ..context }, span)
+}
+
+fn incoming(message: DeliveredMessage, inbox: Option<InboxEntry>) -> IncomingMessage {
+    let DeliveredMessage { subject, body, id, site, .. } = message;
+    let site = site.map(|cell| cell.to_string());
+    IncomingMessage { subject: subject.to_string(), body, id, site, inbox, reply: None }
+}
+
+fn not_here(component: &ComponentId) -> CallError {
+    let message = format!("`{component}` does not run on this node (any more)");
+    CallError::new(ErrorKind::Unreachable, message)
 }

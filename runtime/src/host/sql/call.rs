@@ -35,8 +35,14 @@ impl CallTransactions {
         self.begun.push(Begun::Function(name, Arc::downgrade(transaction)));
     }
 
+    /// Call this before anything that is not a statement on the inbox's database: see [`InboxTransaction::leave`].
+    pub(crate) fn leave_inbox(&self) -> Result<(), CallError> {
+        self.inbox.as_deref().map_or(Ok(()), InboxTransaction::leave)
+    }
+
     /// Rolls back the transactions that statements have begun. A reused instance may keep their connections.
     pub(crate) fn end_sessions(&mut self) {
+        self.inbox = None;
         for begun in self.begun.drain(..) {
             if let Begun::Statement(session) = begun
                 && let Some(session) = session.upgrade()
@@ -69,12 +75,13 @@ impl State {
 
     /// Counts an outbound call on `session`.
     pub(crate) fn sql_call(&mut self, session: Arc<Session>) -> Result<SqlCall, CallError> {
-        let context = self.outbound()?;
-        let all = self.transactions();
+        let inbox = self.transactions().inbox.clone();
+        let inbox = inbox.filter(|inbox| *inbox.database == *session.name);
+        let context =
+            if inbox.is_some() { self.outbound_in_transaction() } else { self.outbound() }?;
         if session.transaction().is_none() {
-            all.make_newest(&session);
+            self.transactions().make_newest(&session);
         }
-        let inbox = all.inbox.clone().filter(|inbox| *inbox.database == *session.name);
         Ok(SqlCall { context, session, inbox })
     }
 

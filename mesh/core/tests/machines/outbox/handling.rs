@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::message::{Delivery, DeliveryStop};
+use wattle_contracts::message::{BatchOutcome, Delivery, DeliveryStop, Envelope, FromLog};
 
 use super::*;
 
@@ -127,4 +127,46 @@ fn a_stopping_node_starts_nothing_and_acknowledges_handled_messages() {
     assert_eq!(handling.next(at(0), &inbox, stopping), Next::End);
     let stopped = Some(DeliveryStop::NotHere);
     assert_eq!(handling.reply(), DeliveryReply { handled: 1, stopped });
+}
+
+/// A delivery whose first three messages are for an inbox, with the first one begun.
+fn begun_for_inbox(inbox: &mut Inbox) -> Handling {
+    let log = FromLog { inbox: Some("shop/books".into()), ..FromLog::default() };
+    let envelope = Envelope { settled_from: None, log: Some(log) };
+    let mut delivery = delivery(1..=4);
+    for (_, body) in delivery.messages.iter_mut().take(3) {
+        *body = envelope.wrap(Vec::new());
+    }
+
+    let mut handling = Handling::begin(at(0), delivery, inbox).unwrap();
+    assert!(is_given(&handling.next(at(0), inbox, READY), 1));
+    assert!(handling.followers().map(|(id, _)| id.sequence).eq([2, 3]));
+    handling
+}
+
+#[test]
+fn a_batch_acknowledges_the_messages_before_the_one_that_has_failed() {
+    let mut handling = begun_for_inbox(&mut Inbox::default());
+    let error = CallError::new(ErrorKind::Trapped, "why");
+    let last = handling.batch_ended(BatchOutcome::Ended { earlier: 2, last: Err(error) });
+    assert!(handling.not_handled(&last.unwrap().unwrap_err()));
+
+    let stopped = Some(DeliveryStop::Failed("trapped: why".into()));
+    assert_eq!(handling.reply(), DeliveryReply { handled: 2, stopped });
+}
+
+#[test]
+fn the_messages_of_an_undone_batch_are_begun_again_one_by_one() {
+    let mut inbox = Inbox::default();
+    let mut handling = begun_for_inbox(&mut inbox);
+    assert_eq!(handling.batch_ended(BatchOutcome::Undone), None);
+    assert_eq!(handling.reply(), DeliveryReply { handled: 0, stopped: None });
+
+    for sequence in 1..=3 {
+        assert!(is_given(&handling.next(at(0), &inbox, READY), sequence));
+        assert_eq!(handling.followers().count(), 0);
+        assert_eq!(handling.batch_ended(Ok(()).into()), Some(Ok(())));
+        handling.handled(&mut inbox);
+    }
+    assert_eq!(handling.reply(), DeliveryReply { handled: 3, stopped: None });
 }
