@@ -273,11 +273,13 @@ impl Messenger {
         }
         let kept = KeptMessage { subject: subject.clone(), body, taken: time, through, groups };
         let write = self.store(vec![(sequence, kept)], row);
+        let inner = Arc::clone(&self.inner);
         Ok(Box::pin(async move {
-            match write.await {
-                Err(error) if is_awaited => Err(MeshPublishError::Disk(error)),
-                _ => Ok(id),
-            }
+            write.await.or_else(|error| {
+                if is_awaited { Err(MeshPublishError::Disk(error)) } else { Ok(()) }
+            })?;
+            one_more(&inner.counters.published);
+            Ok(id)
         }))
     }
 
@@ -294,9 +296,6 @@ impl Messenger {
             let written = messenger.inner.store.keep_all(messages, row).await;
             for sequence in sequences {
                 messenger.outbox().0.written(sequence, written.is_ok());
-                if written.is_ok() {
-                    one_more(&messenger.inner.counters.published);
-                }
             }
             if written.is_err() {
                 messenger.check_room();

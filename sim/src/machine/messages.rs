@@ -392,12 +392,16 @@ impl Machine {
         (group, sequence, how): (&Group, u64, &Settled),
         cx: &mut Cx<'_>,
     ) {
+        let stamp = self.messages.outbox.stamp_of(sequence);
         let how = match how {
+            // A log also settles a message that it takes out of one queue for another.
+            Settled::Handled if stamp.is_some() => return,
             Settled::Handled => "handled",
             Settled::Expired => "expired",
             Settled::Parked(_) => "parked",
         };
         let id = MessageId { publisher: self.me, sequence };
+        let id = stamp.map_or(id, |stamp| stamp.shown_id(self.me));
         cx.happens(SimEvent::Settled { group: group.clone(), id, how });
     }
 

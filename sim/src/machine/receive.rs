@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
-use wattle_contracts::message::{Delivery, DeliveryReply, MessageId};
+use wattle_contracts::message::{Delivery, DeliveryReply, Envelope, MessageId, Stamp};
 use wattle_mesh_core::outbox::{
     Conditions, Handling, Inbox, Next, SendOutcome, Sending, check_delivery, inbox_entry,
     is_from_publisher,
@@ -34,6 +34,8 @@ struct ActiveDelivery {
     component: ComponentId,
     answers: Whom,
     handling: Handling,
+    /// The event for each message that is a row of a log, once it is acknowledged.
+    rows: Vec<Option<SimEvent>>,
     /// The messages that the component has now.
     batch: Option<Arc<MessageBatch>>,
 }
@@ -125,13 +127,14 @@ impl Machine {
         answers: Whom,
         cx: &mut Cx<'_>,
     ) {
+        let rows = delivery.messages.iter().map(|(_, body)| row_event(&delivery, body)).collect();
         let handling = match Handling::begin(cx.now, delivery, &mut self.receiving.inbox) {
             Ok(handling) => handling,
             Err(refused) => return self.reply(answers, refused.into(), cx),
         };
         self.receiving.next += 1;
         let id = self.receiving.next;
-        let active = ActiveDelivery { component, answers, handling, batch: None };
+        let active = ActiveDelivery { component, answers, handling, rows, batch: None };
         self.receiving.deliveries.insert(id, active);
         self.begin_next(id, cx);
     }
@@ -229,9 +232,13 @@ impl Machine {
         if deliveries.get(&id).is_none_or(|one| !one.handling.is_done()) {
             return;
         }
-        let Some(ActiveDelivery { answers, handling, .. }) = deliveries.remove(&id) else { return };
+        let Some(ActiveDelivery { answers, handling, rows, .. }) = deliveries.remove(&id) else {
+            return;
+        };
         handling.end(inbox);
-        self.reply(answers, handling.reply(), cx);
+        let reply = handling.reply();
+        rows.into_iter().take(reply.handled as usize).flatten().for_each(|event| cx.happens(event));
+        self.reply(answers, reply, cx);
     }
 
     fn reply(&mut self, answers: Whom, reply: DeliveryReply, cx: &mut Cx<'_>) {
@@ -243,4 +250,14 @@ impl Machine {
             Whom::Nobody => {}
         }
     }
+}
+
+/// The event for the acknowledgement of the message with this `body`, if it is a row of a log.
+fn row_event(delivery: &Delivery, body: &[u8]) -> Option<SimEvent> {
+    let (Envelope { log, .. }, stamped) = Envelope::split(body);
+    Some(SimEvent::RowHandled {
+        group: delivery.group.clone(),
+        id: Stamp::split(stamped).0?.shown_id(delivery.remembered_as()),
+        is_in_inbox: log.is_some_and(|log| log.inbox.is_some()),
+    })
 }

@@ -17,6 +17,7 @@ use wattle_mesh_core::time::Time;
 use super::messages::Settling;
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::simulated_mesh::disk::Op;
+use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::{StoreCall, StoreContext, StoreRequest};
 
 /// Timeout of one statement of a log.
@@ -168,6 +169,9 @@ impl Machine {
             step(outbox, at, &mut out)
         });
 
+        for (id, groups) in out.published {
+            cx.happens(SimEvent::Published { id, groups });
+        }
         let (mut ops, mut sequences) = (Vec::new(), Vec::new());
         for CopiedMessage { sequence, subject, body, taken, through, groups } in out.copies {
             let size = body.len();

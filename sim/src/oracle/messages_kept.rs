@@ -1,6 +1,6 @@
 //! No acknowledged durable message is lost, and without faults each is handled in time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::message::{Group, MessageId};
 use wattle_mesh_core::time::Time;
@@ -14,6 +14,8 @@ pub(super) struct MessagesKept {
     findings: OracleFindings,
     /// The unhandled messages, each with the time since which it waits, and its node.
     open: BTreeMap<(Group, MessageId), (Time, usize)>,
+    /// The handled rows of logs. The next leader of a database may read one again.
+    rows: BTreeSet<(Group, MessageId)>,
 }
 
 impl Oracle for MessagesKept {
@@ -29,12 +31,16 @@ impl Oracle for MessagesKept {
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {
         match &event.what {
             SimEvent::Published { id, groups } => {
-                for group in groups {
+                for group in groups.iter().filter(|it| !self.rows.contains(&((*it).clone(), *id))) {
                     self.findings.checked();
                     self.open.insert((group.clone(), *id), (event.at, event.node));
                 }
             }
             SimEvent::Handled { group, id } => _ = self.open.remove(&(group.clone(), *id)),
+            SimEvent::RowHandled { group, id, .. } => {
+                self.open.remove(&(group.clone(), *id));
+                self.rows.insert((group.clone(), *id));
+            }
             SimEvent::Settled { group, id, how } => {
                 let was_open = self.open.remove(&(group.clone(), *id)).is_some();
                 if was_open && *how == "handled" {
@@ -59,7 +65,9 @@ impl Oracle for MessagesKept {
         for ((group, id), (at, publisher)) in &self.open {
             let up = scene.up.get(*publisher).copied().flatten();
             let name = scene.mesh.name_of(*publisher);
-            if !scene.mesh.is_kept(*id, group) {
+            // The row of a database has no node as its publisher, and can only be late.
+            let is_of_node = scene.mesh.number_of(id.publisher).is_some();
+            if is_of_node && !scene.mesh.is_kept(*id, group) {
                 let text = format!("{name} has lost message {} for {group}", id.sequence);
                 self.findings.breach(now, *publisher, None, text);
             } else if let (Some(up), Some(calm)) = (up, calm)

@@ -123,7 +123,9 @@ impl Recorder {
                 counts.published += 1;
                 self.wanted += groups.len() as u64;
             }
-            SimEvent::Handled { .. } => counts.handled += 1,
+            SimEvent::Handled { .. } | SimEvent::RowHandled { is_in_inbox: true, .. } => {
+                counts.handled += 1
+            }
             SimEvent::CallBegan { .. } => counts.calls += 1,
             SimEvent::CallEnded { outcome: Ok(()), .. } => counts.answered += 1,
             SimEvent::Ran { .. } => counts.executed += 1,

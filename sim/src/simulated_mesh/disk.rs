@@ -279,8 +279,11 @@ impl DiskContents {
 
     /// Whether a message waits for a group here, or is parked.
     pub fn holds(&self, sequence: u64, group: &Group) -> bool {
-        let message = self.messages.get(&sequence);
-        message.is_some_and(|message| message.groups.iter().any(|(other, _)| other == group))
+        let Some(message) = self.messages.get(&sequence) else {
+            // A row without a copy has only its body here.
+            return self.bodies.contains_key(&sequence);
+        };
+        message.groups.iter().any(|(other, _)| other == group)
     }
 
     fn apply(&mut self, op: Op) {

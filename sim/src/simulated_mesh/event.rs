@@ -92,6 +92,15 @@ pub enum SimEvent {
         /// The message's id.
         id: MessageId,
     },
+    /// A subscriber's node has acknowledged a row of a log, which it may have handled before.
+    RowHandled {
+        /// The subscriber's group.
+        group: Group,
+        /// The id that its publisher was given.
+        id: MessageId,
+        /// Whether only an inbox remembers it. There is then no [`SimEvent::Handled`].
+        is_in_inbox: bool,
+    },
     /// A message was persisted as handled.
     HandledKept {
         /// The subscriber's group.
@@ -228,6 +237,9 @@ impl fmt::Display for SimEvent {
             Self::Published { id, .. } => write!(f, "has published message {}", id.sequence),
             Self::PublishRefused => f.write_str("refuses a message"),
             Self::Handled { group, id } => write!(f, "handles {} for {group}", message(id)),
+            Self::RowHandled { group, id, .. } => {
+                write!(f, "acknowledges {} for {group}", message(id))
+            }
             Self::HandledKept { group, id } => {
                 write!(f, "has written down that {} is handled for {group}", message(id))
             }

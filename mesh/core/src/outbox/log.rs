@@ -40,7 +40,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject, SubjectPattern};
-use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::message::{Group, GroupSite, MessageId};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_contracts::record::{App, ProviderKind};
 use wattle_contracts::trust::UnixMillis;
@@ -176,8 +176,8 @@ pub struct LogOutput {
     /// Messages to store on the node's disk before the next task, each followed by [`Outbox::written`]. If one fails, none
     /// of the later ones may be stored: they would overtake it.
     pub copies: Vec<CopiedMessage>,
-    /// Number of new messages without a copy.
-    pub published: u64,
+    /// The new rows of a database, each with the queues of its subscribers.
+    pub published: Vec<(MessageId, Vec<Group>)>,
     /// The first row that was skipped, for the node's log.
     pub skipped: Option<SkippedRow>,
     /// The gaps that were found.
@@ -758,7 +758,6 @@ impl Log {
         let is_changed = self.history.update(subscribed.collect());
         if is_changed {
             self.has_new_history = true;
-            self.inboxes.update(cx);
             self.write_within(RESULT_DELAY);
             self.reading.read_again_after(0);
             self.plan_reclaim();

@@ -176,7 +176,7 @@ impl Messenger {
             );
         }
         self.act(actions);
-        self.inner.counters.published.fetch_add(published, Ordering::Relaxed);
+        self.inner.counters.published.fetch_add(published.len() as u64, Ordering::Relaxed);
         if copies.is_empty() {
             return Ok(());
         }

@@ -153,11 +153,10 @@ async fn deliver_batch(
         });
         actor.handle_batch(context, incoming(message, inbox), &mut followers).await
     };
-    let undone =
-        || Err(CallError::new(ErrorKind::Trapped, "its batch was undone, and is repeated"));
+    let undone = || CallError::new(ErrorKind::Trapped, "its batch was undone, and is repeated");
     match &outcome {
         BatchOutcome::Ended { last, .. } => end_span(span, last),
-        BatchOutcome::Undone => end_span(span, &undone()),
+        BatchOutcome::Undone => end_span(span, &Err::<(), _>(undone())),
     }
     Ok(outcome)
 }

@@ -65,7 +65,7 @@ has_no_unbooked_sales() { await '^0' wattle store sql chain/shop --csv 'SELECT c
 
 # Adds a message to the outbox of München that the office can't read.
 add_bad_receipt() {
-    wattle store sql chain/shop \
+    wattle store sql chain/shop --site München \
         "INSERT INTO wattle_outbox VALUES (NULL, 'by-hand', 1, 'sales', 'cell=munchen', 'sales.munchen', x'ff')"
 }
 

@@ -376,6 +376,11 @@ impl Outbox {
         }
     }
 
+    /// The stamp of a message that is a row of an open log.
+    pub fn stamp_of(&self, sequence: u64) -> Option<Stamp> {
+        self.logs.links.get(sequence).map(Link::stamp)
+    }
+
     /// Whether the log has taken a message out of `group`, or has its last result there.
     pub(in crate::outbox) fn is_withdrawn(&self, sequence: u64, group: &Group) -> bool {
         self.logs.links.is_detached(sequence, group)

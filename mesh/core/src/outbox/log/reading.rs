@@ -510,8 +510,11 @@ impl Outbox {
 
         let is_unsent = is_new && log.reading.has_caught_up && position > log.reading.cursor;
         let sorted = self.sort_queues(log, &row, &checked, (is_recorded, is_unsent), cx);
-        let is_counted = was_copied || log.is_on_node() || sorted.keys().any(|kind| kind.is_copied);
-        out.published += u64::from(is_new && !is_counted);
+        if is_new && !was_copied && !log.is_on_node() {
+            let open = row.progress.iter().filter(|(_, progress)| progress.state.is_open());
+            let queues = open.map(|(queue, _)| queue).filter(|queue| !lacks_subscription(queue));
+            out.published.push((row.key.id(), queues.cloned().collect()));
+        }
         for (kind, queues) in sorted {
             self.place(log, (&row, &checked), (kind, is_unsent), queues, cx, out);
         }
