@@ -46,6 +46,7 @@ attempts = 1
 
 [[subscribe]]
 component = "auditor"
+group = "auditor"
 subjects = ["replies"]
 "#;
 

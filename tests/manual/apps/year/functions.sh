@@ -72,7 +72,7 @@ add_bad_receipt() {
 # move_leader SITE: makes the other till the leader of the site's database.
 move_leader() {
     local follower
-    follower=$(wattle store ls chain --site "$1" | grep -E '^chain/shop .* follower$' | grep -Eo 'munich-1|spare')
+    follower=$(wattle store ls chain --site "$1" | grep -E '^chain/shop .* follower$' | grep -Eo 'munich-1|north-2')
     wattle store mv chain/shop --to "$follower" && echo "$follower"
 }
 
