@@ -38,9 +38,11 @@ const INSTALL: [&str; 5] = [
      END",
 ];
 
-/// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message.
+/// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message. A third value says whether the
+/// run that begins at -1 counts.
 const LOOK_UP: &str = "SELECT coalesce(group_concat(\
-       coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 AND first = -1), -1) >= value ->> 1 \
+       value ->> 2 \
+       AND coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 AND first = -1), -1) >= value ->> 1 \
        OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 \
          AND first BETWEEN 0 AND value ->> 1 ORDER BY first DESC LIMIT 1), -1) >= value ->> 1, \
        '' ORDER BY key), '') FROM json_each($1)";
@@ -143,8 +145,12 @@ impl InboxEntry {
 
     /// Returns the text for [`Self::verdict`].
     pub fn look_up(&self) -> SqlStatement {
-        let keys = self.after.iter().chain(&self.key).chain(&self.formerly);
-        let pairs: serde_json::Value = keys.map(|key| json!([key.stream, key.sequence])).collect();
+        // Another group may have forgotten, since a restore, what this one has lost in it.
+        let own = self.after.iter().chain(&self.key).map(|key| (key, true));
+        let keys = own.chain(self.formerly.iter().map(|key| (key, self.key.is_some())));
+        let pairs: serde_json::Value = keys
+            .map(|(key, trusts_floor)| json!([key.stream, key.sequence, trusts_floor]))
+            .collect();
         let parameters = vec![SqlValue::Text(pairs.to_string())];
         SqlStatement { text: LOOK_UP.into(), parameters, returns_rows: true }
     }
