@@ -293,8 +293,19 @@ impl Outbox {
         groups: &BTreeSet<Group>,
         can_wait: bool,
     ) -> Result<(), Full> {
+        self.make_room_for(account, (1, size), groups, can_wait)
+    }
+
+    /// Like [`Outbox::make_room`], for several `messages` with this total `size`.
+    pub(super) fn make_room_for(
+        &mut self,
+        account: u32,
+        (messages, size): (usize, u64),
+        groups: &BTreeSet<Group>,
+        can_wait: bool,
+    ) -> Result<(), Full> {
         let limit = self.limit(account);
-        let wanted = Usage { messages: 1, bytes: size.saturating_add(overhead(groups)) };
+        let wanted = Usage { messages, bytes: size.saturating_add(overhead(groups)) };
         let shortages = self.shortages(account, limit, wanted, groups);
         let Some(first) = shortages.first() else { return Ok(()) };
 

@@ -71,8 +71,15 @@ pub(super) struct OnNode {
     writer: Option<Arc<Writer>>,
     /// The rows whose write has not ended, or follows one that has not.
     appending: BTreeMap<u64, Append>,
-    /// The positions of the rows without a copy that may not have been read yet.
-    unread: BTreeSet<i64>,
+    unread: Unread,
+}
+
+/// The rows without a copy that may not have been read yet. No queue counts them until then.
+#[derive(Debug, Default)]
+struct Unread {
+    /// The space that each will take, by position.
+    rows: BTreeMap<i64, u64>,
+    bytes: u64,
 }
 
 /// A row on its way to the disk.
@@ -102,6 +109,28 @@ impl LogName {
     }
 }
 
+impl Unread {
+    fn insert(&mut self, position: i64, size: u64) {
+        self.bytes += size;
+        *self.rows.entry(position).or_default() += size;
+    }
+
+    fn remove(&mut self, position: i64) {
+        self.bytes -= self.rows.remove(&position).unwrap_or(0);
+    }
+
+    /// Forgets the rows that a reading has passed.
+    fn remove_until(&mut self, cursor: i64) {
+        while let Some(first) = self.rows.keys().next().copied().filter(|first| *first <= cursor) {
+            self.remove(first);
+        }
+    }
+
+    fn first_after(&self, cursor: i64) -> Option<i64> {
+        self.rows.range(cursor.saturating_add(1)..).next().map(|(position, _)| *position)
+    }
+}
+
 impl OnNode {
     /// The position before which a reading must stop, since writes end in any order. `next` is the outbox's next sequence.
     pub(super) fn readable_below(&self, next: u64) -> u64 {
@@ -120,6 +149,37 @@ impl Log {
         self.load != Load::All
             && self.reading.is_idle()
             && !self.jobs.iter().any(|job| matches!(job.purpose, Purpose::Reclaim))
+    }
+
+    /// The key of the message `sequence`. The node's sequences never repeat, so one writer serves for all its runs.
+    fn key_of(&mut self, sequence: u64, routes: &dyn Routes) -> RowKey {
+        let new = || {
+            let publisher = Stamp::publisher_on_node(routes.router().me, &self.name.store);
+            Arc::new(Writer { name: String::new(), publisher })
+        };
+        let writer = match &mut self.on_node {
+            Some(node) => Arc::clone(node.writer.get_or_insert_with(new)),
+            None => new(),
+        };
+        RowKey { position: sequence.cast_signed(), writer, sequence }
+    }
+
+    /// Adds the queues in which `message` waits for its former subscribers, and returns whether there are any.
+    fn add_bereft(&mut self, message: &mut NewMessage<'_>, routes: &dyn Routes) -> bool {
+        let NewMessage { from, subject, groups, .. } = message;
+        if from.origin != MessageOrigin::Mesh || self.clocks.is_none() {
+            return false;
+        }
+
+        // The log may not have been told of a change yet.
+        let subscriptions = routes.router().subscriptions;
+        let subscribed = subscriptions.recipients(&from.origin, subject);
+        if !self.history.current(subject).into_iter().eq(&subscribed) {
+            self.follow_declared(routes);
+        }
+        let bereft = self.bereft_queues(subject, groups, subscriptions);
+        groups.extend(bereft.iter().cloned());
+        !bereft.is_empty()
     }
 
     /// Whether its app is gone, so that its handled messages are nobody's.
@@ -163,7 +223,7 @@ impl Outbox {
     pub fn unread_node_log(&self) -> Option<&ComponentId> {
         let is_unread = |log: &&Log| {
             log.on_node.as_ref().is_some_and(|node| {
-                !log.is_calm() || node.unread.last().is_some_and(|at| *at > log.reading.cursor)
+                !log.is_calm() || node.unread.first_after(log.reading.cursor).is_some()
             })
         };
         self.logs.open.values().find(is_unread).map(|log| &log.name.store)
@@ -178,32 +238,55 @@ impl Outbox {
     /// Accepts a message, as a row of its provider's log if it can have one.
     pub fn accept_new(
         &mut self,
-        message: NewMessage<'_>,
+        mut message: NewMessage<'_>,
         routes: &dyn Routes,
     ) -> Result<Accepted, Full> {
         let id = self.log_for(&message, routes);
-        let Some(mut log) = id.and_then(|id| self.logs.open.remove(&id)) else {
+        let Some(log) = id.and_then(|id| self.logs.open.get_mut(&id)) else {
             return self.accept_without_row(message);
         };
+        log.on_node.iter_mut().for_each(|node| node.unread.remove_until(log.reading.cursor));
+        let has_lost_subscriber = log.add_bereft(&mut message, routes);
+        let key = log.key_of(self.next, routes);
 
-        // An older node would show its handlers the row's id instead of the message's.
-        let needs_row = all_read_rows(routes) || !self.is_steady(&log, &message.groups);
-        let accepted = if needs_row {
-            self.append(&mut log, message, routes)
-        } else {
-            self.accept_without_row(message)
+        let Some(log) = id.and_then(|id| self.logs.open.get(&id)) else {
+            return self.accept_without_row(message);
         };
-        self.logs.open.insert(log.id, log);
-        accepted
+        // An older node would show its handlers the row's id instead of the message's. That is better than losing it.
+        let is_steady = self.is_steady(log, &message.groups);
+        if is_steady && !has_lost_subscriber && !all_read_rows(routes) {
+            return self.accept_without_row(message);
+        }
+
+        let NewMessage { from, subject, time, .. } = message;
+        let groups = message.groups.clone();
+        let unread = log.on_node.as_ref().map(|node| (node.unread.rows.len(), node.unread.bytes));
+        let (id, (accepted, append)) =
+            (log.id, self.new_row(log, key, (message, is_steady), routes));
+
+        // The log stays open meanwhile, since it must hear of the messages that give way.
+        let (through, size) = (from.through.as_ref(), cost(subject, accepted.body.len()));
+        if append.known.is_none() {
+            let (rows, bytes) = unread.unwrap_or_default();
+            let account = self.space.account(through);
+            self.make_room_for(account, (rows + 1, bytes + size), &groups, false)?;
+        }
+        self.publish(time, subject, accepted.body.len(), &accepted.groups, through)?;
+
+        if let Some(node) = self.logs.open.get_mut(&id).and_then(|log| log.on_node.as_mut()) {
+            if append.known.is_none() {
+                node.unread.insert(append.key.position, size);
+            }
+            node.appending.insert(accepted.sequence, append);
+        }
+        Ok(accepted)
     }
 
     /// Takes those of `settled` that a log stores together with their results, and returns the names of those logs.
     pub fn settle_in_logs(&mut self, settled: &mut Vec<(Group, u64, Settled)>) -> Vec<LogName> {
         let mut names = Vec::new();
         for (group, sequence, how) in std::mem::take(settled) {
-            let id = self.logs.links.get(sequence).map(|link| link.log);
-            let is_on_node = |id: &LogId| self.logs.open.get(id).is_some_and(Log::is_on_node);
-            let Some(id) = id.filter(is_on_node) else {
+            let Some(id) = self.node_log_of(sequence) else {
                 settled.push((group, sequence, how));
                 continue;
             };
@@ -233,6 +316,12 @@ impl Outbox {
         self.request_done(id, |_, _| result?.0, cx, out)
     }
 
+    /// The log on this node of which a message is a row.
+    pub(in crate::outbox) fn node_log_of(&self, sequence: u64) -> Option<LogId> {
+        let id = self.logs.links.get(sequence)?.log;
+        self.logs.open.get(&id).is_some_and(Log::is_on_node).then_some(id)
+    }
+
     /// Handles the end of the write of a row, and of the later ones that have ended before. Returns false if `sequence` is no row.
     pub(in crate::outbox) fn appended(&mut self, sequence: u64, on_disk: bool) -> bool {
         let found = self.logs.open.values_mut().find_map(|log| {
@@ -249,7 +338,7 @@ impl Outbox {
             if on_disk {
                 self.take_appended(&mut log, append);
             } else if let Some(node) = &mut log.on_node {
-                node.unread.remove(&append.key.position);
+                node.unread.remove(append.key.position);
             }
         }
         self.logs.open.insert(log.id, log);
@@ -281,6 +370,7 @@ impl Outbox {
         log.follow_declared(routes);
         log.load = Load::Nothing;
         log.clocks = Some(vec![None]);
+        log.needs_review = true;
         log.reading.begin_empty();
         Some(id)
     }
@@ -294,91 +384,62 @@ impl Outbox {
 
     /// Whether a copy can enter `queues` now without overtaking a row, also after a restart, when the copies are loaded first.
     fn is_steady(&self, log: &Log, queues: &BTreeSet<Group>) -> bool {
-        let unread = log.on_node.as_ref().and_then(|node| node.unread.last());
+        let unread =
+            log.on_node.as_ref().and_then(|node| node.unread.first_after(log.reading.cursor));
         let has_only_copies = |queue: &Group| {
             let held = self.queues.get(&QueueKey::own(queue.clone()));
             let first = held.and_then(|held| held.sequences().next());
             log.subscribers.get(queue).is_none_or(|one| one.loading.has_only_copies_from(first))
         };
-        log.is_calm()
-            && unread.is_none_or(|position| *position <= log.reading.cursor)
-            && queues.iter().all(has_only_copies)
+        log.is_calm() && unread.is_none() && queues.iter().all(has_only_copies)
     }
 
-    fn append(
-        &mut self,
-        log: &mut Log,
-        NewMessage { from, subject, body, mut groups, time, wall }: NewMessage<'_>,
+    /// What is stored for the row `key`, and what its log keeps meanwhile. Unless its queues are steady, it gets no copy.
+    fn new_row(
+        &self,
+        log: &Log,
+        key: RowKey,
+        (message, is_steady): (NewMessage<'_>, bool),
         routes: &dyn Routes,
-    ) -> Result<Accepted, Full> {
-        let subscriptions = routes.router().subscriptions;
-        let subscribed = subscriptions.recipients(&from.origin, subject);
-        if from.origin == MessageOrigin::Mesh && log.load != Load::All {
-            // The log may not have been told of a change yet.
-            if !log.history.current(subject).into_iter().eq(&subscribed) {
-                log.follow_declared(routes);
-            }
-            groups.extend(log.bereft_queues(subject, &groups, subscriptions));
-        }
-
-        let is_awaited = !groups.is_empty();
-        let is_known = !is_awaited || self.is_steady(log, &groups);
-        let key = self.next_key(log, routes);
+    ) -> (Accepted, Append) {
+        let NewMessage { from, subject, body, groups, time, wall } = message;
         let floor = self.lowest_unhandled(log).unwrap_or(key.sequence);
-        let stamped = Stamp { id: key.id(), floor, deadline: None }.wrap(&body);
-        let row = entries::new_row(&log.name.store, &key, Published::of(from, subject), body.len());
-        let through = from.through.as_ref();
-        if !is_known {
-            let account = self.space.account(through);
-            self.make_room(account, cost(subject, stamped.len()), &groups, false)?;
-            groups.clear();
-        }
-        let sequence = self.publish(time, subject, stamped.len(), &groups, through)?;
+        let relayed = Some(key.id());
+        let accepted = Accepted {
+            sequence: key.sequence,
+            body: Stamp { id: key.id(), floor, deadline: None }.wrap(&body),
+            through: from.through.clone().map(|through| PublishedThrough { relayed, ..through }),
+            groups: if is_steady { groups.clone() } else { BTreeSet::new() },
+            row: entries::new_row(&log.name.store, &key, Published::of(from, subject), body.len()),
+            // Before its first reading, the log can't tell whether a former subscriber waits.
+            is_awaited: !groups.is_empty() || log.clocks.is_none(),
+        };
 
         let (since, seen) = (log.clock(time), wall);
         let progress = |state| Progress { state, attempts: 0, note: String::new(), since, seen };
-        let known = if is_awaited {
-            let link = Link::of_new_copy(log.id, key.clone(), floor, (since, seen));
-            let copy = Some((link, body));
-            Known { queues: groups.clone(), progress: progress(State::Waiting), copy }
-        } else {
+        let known = if groups.is_empty() {
+            let subscribed = routes.router().subscriptions.recipients(&from.origin, subject);
             let state = if subscribed.is_empty() { State::Unclaimed } else { State::Dropped };
             let queues = [unclaimed_queue(&log.name.store)].into();
-            Known { queues, progress: progress(state), copy: None }
+            Some(Known { queues, progress: progress(state), copy: None })
+        } else {
+            let copy = Some((Link::of_new_copy(log.id, key.clone(), floor, (since, seen)), body));
+            is_steady.then(|| Known { queues: groups, progress: progress(State::Waiting), copy })
         };
-        let is_missed = !log.is_calm();
-        let relayed = Some(key.id());
-        if let Some(node) = &mut log.on_node {
-            node.unread = node.unread.split_off(&log.reading.cursor.saturating_add(1));
-            node.unread.extend((!is_known).then_some(key.position));
-            let append = Append { key, known: is_known.then_some(known), is_missed, on_disk: None };
-            node.appending.insert(sequence, append);
-        }
-
-        let through = through.map(|through| PublishedThrough { relayed, ..through.clone() });
-        Ok(Accepted { sequence, body: stamped, through, groups, row, is_awaited })
-    }
-
-    /// The key of the next message. The node's sequences never repeat, so one writer serves for all its runs.
-    fn next_key(&self, log: &mut Log, routes: &dyn Routes) -> RowKey {
-        let new = || {
-            let publisher = Stamp::publisher_on_node(routes.router().me, &log.name.store);
-            Arc::new(Writer { name: String::new(), publisher })
-        };
-        let writer = match &mut log.on_node {
-            Some(node) => Arc::clone(node.writer.get_or_insert_with(new)),
-            None => new(),
-        };
-        RowKey { position: self.next.cast_signed(), writer, sequence: self.next }
+        (accepted, Append { key, known, is_missed: !log.is_calm(), on_disk: None })
     }
 
     /// A sequence that no unhandled row is below. `None` if there is no such row.
     fn lowest_unhandled(&self, log: &Log) -> Option<u64> {
         let node = log.on_node.as_ref()?;
-        if !log.is_calm() || log.subscribers.values().any(|one| one.loading.lacks_rows()) {
+        // A row is in no queue while an order moves it, or while it is skipped.
+        let is_moving = log.jobs.iter().any(|job| matches!(job.purpose, Purpose::Order(..)));
+        let lacks_rows = !log.reading.all_skipped.is_empty()
+            || log.subscribers.values().any(|one| one.loading.lacks_rows());
+        if !log.is_calm() || is_moving || lacks_rows {
             return Some(0);
         }
-        let unread = node.unread.range(log.reading.cursor.saturating_add(1)..).next().copied();
+        let unread = node.unread.first_after(log.reading.cursor);
         let rows = [self.logs.links.first_position(log.id), unread].into_iter().flatten();
         rows.map(i64::unsigned_abs).chain(node.appending.keys().next().copied()).min()
     }
@@ -387,7 +448,7 @@ impl Outbox {
     fn take_appended(&mut self, log: &mut Log, Append { key, known, is_missed, .. }: Append) {
         let is_current = |known: &Known| known.copy.is_some() || (!is_missed && log.is_calm());
         let Some(Known { queues, progress, copy }) = known.filter(is_current) else {
-            log.on_node.iter_mut().for_each(|node| _ = node.unread.insert(key.position));
+            log.on_node.iter_mut().for_each(|node| node.unread.insert(key.position, 0));
             log.reading.has_news = true;
             return;
         };

@@ -447,6 +447,7 @@ impl Outbox {
 
         // The older rows go first, if the change gives them a subscriber.
         if log.follow_subscriptions(cx) {
+            log.inboxes.update(cx);
             return;
         }
         let covered = scan.after.saturating_add(1)..=if is_last { i64::MAX } else { last };
@@ -502,8 +503,8 @@ impl Outbox {
         let was_copied = self.link_copies(log, &mut row, &checked, cx, out);
         // The successor of a copy's group gets the message before it can be taken to have handled it.
         self.reroute(log, &mut row, &checked, cx, out);
-        // On the node, a copy has all the queues of its row.
-        if is_new && !(was_copied && log.is_on_node()) {
+        // On the node, a copy has all the queues of its row, unless it was settled before the row could be read.
+        if is_new && !(was_copied && log.is_on_node() && !row.progress.is_empty()) {
             let routed = self.route(log, &mut row, &checked, was_copied, cx);
             routed.map_err(|why| SkippedRow::Site(position, why))?;
         }
@@ -852,17 +853,18 @@ impl Outbox {
     /// Deletes the copies that have neither a row nor a subscriber, which would use up their queue's space for good. Another
     /// leader has settled such a row, or a restore has taken it back.
     fn withdraw_orphans(&mut self, log: &Log, cx: LogContext<'_>, out: &mut LogOutput) {
-        // A copy does not name its database.
-        let mut siblings = self.logs.open.values().filter(|it| it.name.store == log.name.store);
-        if siblings.any(|sibling| !sibling.reading.has_caught_up) {
+        // A copy does not name its log.
+        if self.logs.open.values().any(|other| !other.reading.has_caught_up) {
             return;
         }
 
+        let logs = self.logs.open.values().chain([log]);
+        let stores: BTreeSet<&ComponentId> = logs.map(|log| &log.name.store).collect();
         let is_own = |sequence: &u64| {
             let held = self.messages.get(*sequence);
             let through = held.and_then(|held| self.space.through(held.account));
-            through.and_then(|it| outbox_of(cx.desired, &it.provider)).as_ref()
-                == Some(&log.name.store)
+            let store = through.and_then(|through| outbox_of(cx.desired, &through.provider));
+            store.is_some_and(|store| stores.contains(&store))
         };
         let unlinked = self.copies.sequences().filter(|it| self.logs.links.get(*it).is_none());
         let subscriptions = cx.routes.router().subscriptions;

@@ -21,7 +21,8 @@ use wattle_contracts::message::{Group, GroupSite};
 use wattle_contracts::record::Retention;
 
 use super::{Account, Shortage, Usage, overhead};
-use crate::outbox::{Action, Outbox, Queue, QueueKey};
+use crate::outbox::log::lacks_subscription;
+use crate::outbox::{Action, Outbox, Queue, QueueKey, Settled};
 use crate::time::Time;
 
 /// Maximum number of a queue's messages that have given way and are not yet deleted from the disk.
@@ -60,6 +61,8 @@ impl Outbox {
             for key in holders {
                 let queue = self.queues.get_mut(&key);
                 let action = queue.and_then(|queue| queue.give_up(&key.group, sequence));
+                // The release ends the link to its row, which would otherwise wait again.
+                self.log_settled(sequence, &key.group, &Settled::Expired);
                 self.release(sequence, &key.group);
                 self.space.given_up.queues.insert(key.group.clone());
                 self.space.given_up.actions.entry(key).or_default().extend(action);
@@ -100,7 +103,11 @@ impl Outbox {
         let weights = self.weights(account, shortage, |_| true);
         let full_sites = full_sites(&weights, groups, shortage);
         let at_full_sites = weights.iter().filter_map(|(group, weight)| {
-            group.site.as_ref().filter(|site| full_sites.contains(site))?;
+            // Messages that have lost their subscriber wait for as long as `keep` says.
+            group
+                .site
+                .as_ref()
+                .filter(|site| full_sites.contains(site) && !lacks_subscription(group))?;
             let (key, queue) = self.queues.get_key_value(&QueueKey::own((*group).clone()))?;
             let unsettled = queue.len().saturating_sub(queue.held(|_| true));
             (unsettled < MAX_UNSETTLED).then_some((*weight, key, queue))
@@ -114,7 +121,9 @@ impl Outbox {
             let accounts = self.space.sharing(account).filter(|(_, one)| !one.never_expires());
             for sequence in oldest_first(accounts.map(|(index, _)| queue.held_in(index))) {
                 let Some(held) = self.messages.get(sequence) else { continue };
-                if self.copies.id_of(sequence).is_some() || victims.contains_key(&sequence) {
+                let is_in_database =
+                    self.copies.id_of(sequence).is_some() && self.node_log_of(sequence).is_none();
+                if is_in_database || victims.contains_key(&sequence) {
                     continue;
                 }
                 let holders = yielding.iter().filter(|(.., queue)| queue.can_give_up(sequence));
