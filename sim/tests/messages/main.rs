@@ -4,19 +4,25 @@
 //! of sales, faults, restores and operator's commands ([`steps`]). Statements, deliveries, replies and disk writes each take
 //! their own time, so any step can fall between them. Then the faults end, and the [`oracles`] look for each message.
 //!
+//! Some seeds publish outside transactions instead, into the log on one node ([`on_node`]).
+//!
 //! It is a program of its own, so that it can be changed without compiling the simulator.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 mod app;
+mod contents;
 mod database;
+mod disk;
 mod messages;
 mod network;
+mod on_node;
 mod oracles;
 mod receiver;
 mod sender;
 mod steps;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -29,12 +35,16 @@ use wattle_sim::stores::seeds;
 use self::app::{Declared, Plan};
 use self::messages::Message;
 use self::network::{Flight, OlderNode};
+use self::on_node::OnNode;
 use self::oracles::{Gap, Oracle, Violation};
 use self::receiver::Receiver;
 use self::sender::{Sender, Shop};
 
 /// The wall clock at the start of a run.
 const START: UnixMillis = UnixMillis(1_800_000_000_000);
+
+/// The seeds that use the log on a node. Higher seeds repeat the pattern.
+const ON_NODE: Range<u64> = 3000..5000;
 
 /// Seeds that have found a fault.
 const REGRESSIONS: [u64; 18] = [
@@ -69,6 +79,7 @@ struct Run {
     epochs: EpochDirectory,
     older: Option<OlderNode>,
     shop: Shop,
+    on_node: Option<OnNode>,
     senders: [Sender; 2],
     leader: usize,
     receiver: Receiver,
@@ -93,6 +104,7 @@ impl Run {
             epochs: EpochDirectory::default(),
             older: OlderNode::draw(&mut rng),
             shop: Shop::new(),
+            on_node: ON_NODE.contains(&(seed % ON_NODE.end)).then(OnNode::new),
             senders: [0, 1].map(|index| Sender::new(index, &plan.config)),
             leader: 0,
             receiver: Receiver::new(),
@@ -117,8 +129,9 @@ impl Run {
     /// Lets each node and each delivery advance. Returns whether anything is still under way.
     fn turn(&mut self) -> bool {
         let senders = [0, 1].map(|index| self.turn_sender(index));
+        let is_writing = self.turn_writes();
         self.turn_flights();
-        senders.contains(&true) || !self.flights.is_empty()
+        senders.contains(&true) || is_writing || !self.flights.is_empty()
     }
 
     fn now(&self) -> Time {
@@ -152,7 +165,7 @@ impl Run {
 fn each_committed_message_is_handled_once_or_listed() {
     let failed = |seed| Some((seed, Run::new(seed, None).run().violation?));
     let is_sample = std::env::var_os("WATTLE_MODEL_SEEDS").is_none();
-    let all = seeds(20).chain(REGRESSIONS.into_iter().filter(|_| is_sample));
+    let all = seeds(20).chain(ON_NODE.take(10).chain(REGRESSIONS).filter(|_| is_sample));
     let found: Vec<_> = all.filter_map(failed).collect();
     let Some((seed, _)) = found.first() else { return };
 

@@ -9,6 +9,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use crate::Run;
 use crate::app::{Reader, SUBJECTS, Takes};
+use crate::contents::Progress;
 use crate::oracles::Oracle;
 
 /// A committed message.
@@ -20,6 +21,8 @@ pub(crate) struct Message {
     pub(crate) seen: Vec<UnixMillis>,
     /// Whether a restore has taken back its transaction.
     pub(crate) is_undone: bool,
+    /// Whether it is in no log, because it was published on a node while another one ran 0.3.
+    pub(crate) lacks_row: bool,
     pub(crate) is_pruned: bool,
     pub(crate) was_unclaimed: bool,
     /// Whether the log has deleted it while it was unclaimed.
@@ -46,6 +49,8 @@ pub(crate) struct Fate {
     /// Whether the warehouse may have taken it over.
     pub(crate) may_have_heir: bool,
     pub(crate) was_replayed: bool,
+    /// Whether the reader's subscription has changed since its commit.
+    pub(crate) was_resubscribed: bool,
     /// Whether it has arrived without the log's envelope, as between nodes of 0.3.
     pub(crate) came_bare: bool,
     /// Whether that was a copy from an earlier run of a log.
@@ -56,6 +61,8 @@ pub(crate) struct Fate {
     pub(crate) handled_by: Option<Group>,
     /// Whether a restore has taken back its handling.
     pub(crate) was_taken_back: bool,
+    /// Whether it was reported in a gap. A restore of the shop can still bring it back.
+    pub(crate) was_in_gap: bool,
     /// Whether all who knew that it was handled have been restored.
     pub(crate) is_forgotten: bool,
 }
@@ -69,27 +76,19 @@ impl Fate {
 impl Run {
     /// Reads the log's tables after they have changed.
     pub(crate) fn observe(&mut self) {
-        let database = &self.shop.database;
-        let progress = database.select(
-            "SELECT CAST(body AS integer), queue, state, seen FROM wattle_outbox_progress JOIN \
-             (SELECT position, body FROM wattle_outbox UNION ALL \
-             SELECT position, body FROM wattle_outbox_retained) USING (position)",
-            |row| <(i64, String, String, i64)>::try_from(row),
-        );
         let mut is_in_log = vec![false; self.messages.len()];
-        for table in ["wattle_outbox", "wattle_outbox_retained"] {
-            let numbers = database.numbers(&format!("SELECT CAST(body AS integer) FROM {table}"));
-            numbers.into_iter().for_each(|number| is_in_log[number] = true);
-        }
+        self.stored_rows().into_iter().flatten().for_each(|number| is_in_log[number] = true);
 
         let unclaimed_before = std::mem::take(&mut self.shop.unclaimed);
         self.messages.iter_mut().flat_map(|one| &mut one.fates).for_each(|fate| fate.state = None);
-        for (number, queue, state, seen) in progress {
-            self.observe_progress(number as usize, &queue.parse().unwrap(), state, seen);
-        }
+        self.stored_progress().into_iter().for_each(|progress| self.observe_progress(progress));
 
         for (number, is_in_log) in is_in_log.into_iter().enumerate() {
             let message = &mut self.messages[number];
+            // It may still be on its way to the node's disk.
+            if message.lacks_row || (message.is_undone && self.on_node.is_some()) {
+                continue;
+            }
             let was_pruned = std::mem::replace(&mut message.is_pruned, !is_in_log);
             if is_in_log || was_pruned || message.is_undone {
                 continue;
@@ -104,13 +103,12 @@ impl Run {
         }
     }
 
-    fn observe_progress(&mut self, number: usize, queue: &Group, state: String, seen: i64) {
+    fn observe_progress(&mut self, Progress { number, queue, state, seen }: Progress) {
         let message = &mut self.messages[number];
-        let seen = UnixMillis(seen as u64);
         if !message.seen.contains(&seen) {
             message.seen.push(seen);
         }
-        let Some(reader) = Reader::of(queue) else {
+        let Some(reader) = Reader::of(&queue) else {
             message.was_unclaimed = true;
             self.shop.unclaimed.insert(number);
             return;
@@ -168,10 +166,8 @@ impl Run {
 
     /// The groups that have taken `subject`, each after the generation since which it did.
     fn stored_subscriptions(&self, subject: usize) -> Vec<(u64, Group)> {
-        let query = "SELECT value FROM wattle_outbox_state WHERE name = 'subscriptions'";
-        let stored = self.shop.database.select(query, |row| row.get::<_, String>(0));
-        let Some(history) = stored.first() else { return Vec::new() };
-        let history: Value = serde_json::from_str(history).unwrap();
+        let Some(history) = self.stored_values().remove("subscriptions") else { return Vec::new() };
+        let history: Value = serde_json::from_str(&history).unwrap();
 
         let subject = SUBJECTS[subject].parse().unwrap();
         let entries = history["entries"].as_array().unwrap().iter().filter_map(|entry| {

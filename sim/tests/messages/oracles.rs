@@ -84,6 +84,8 @@ impl Message {
             || fate.was_replayed
             || fate.may_have_heir
             || is_caught_up_apart
+            || fate.was_in_gap
+            || (self.lacks_row && fate.was_resubscribed)
             || (self.was_unclaimed && self.has_met_older)
     }
 }
@@ -118,11 +120,12 @@ impl Run {
     pub(crate) fn check_gap(&mut self, queue: Group, lost: LostMessages) {
         self.note(format!("{queue} has a gap: {lost:?}"));
         let reader = Reader::of(&queue).unwrap();
-        let is_true = self.messages.iter().any(|message| {
-            message.fates[reader as usize].was_taken_back
-                && message.is_pruned
-                && message.is_in(lost)
-        });
+        let mut is_true = false;
+        for message in self.messages.iter_mut().filter(|one| one.is_pruned && one.is_in(lost)) {
+            let fate = &mut message.fates[reader as usize];
+            fate.was_in_gap |= fate.was_taken_back;
+            is_true |= fate.was_taken_back;
+        }
         self.ensure(is_true, Oracle::TrueGap, || format!("{queue} has lost nothing in {lost:?}"));
         self.gaps.push(Gap { queue, lost, may_be_unlisted: false });
     }
@@ -147,12 +150,16 @@ impl Run {
         self.idle(60, SECOND);
         let to = self.plan.group(Reader::Office);
         let from = groups(Reader::Office).into_iter().find(|group| *group != to).unwrap();
-        self.tell_log(|outbox, _| outbox.order(&Order::Move { from, to }));
+        self.tell_outbox(|outbox| outbox.order(&Order::Move { from: from.clone(), to }));
         self.idle(1, SECOND);
         Reader::ALL.into_iter().for_each(|reader| self.retry(reader));
         self.idle(60, SECOND);
         self.check_messages();
         self.check_order();
+        if self.messages.iter().any(|message| message.lacks_row) {
+            // Those that are in no log wait for the former name until they are dropped.
+            self.drop_messages(self.leader, &from, true);
+        }
 
         self.idle(1, WEEK * 2);
         self.idle(20, SECOND);
@@ -178,7 +185,7 @@ impl Run {
     fn check_messages(&mut self) {
         let unwritten = self.messages.iter().flat_map(|one| &one.fates).filter(|it| it.is_open());
         let unwritten = unwritten.count();
-        self.tell_log(|outbox, _| outbox.order(&Order::Record));
+        self.tell_outbox(|outbox| outbox.order(&Order::Record));
         self.idle(1, SECOND);
         let open =
             self.messages.iter().flat_map(|one| &one.fates).filter(|it| it.is_open()).count();
@@ -215,13 +222,21 @@ impl Run {
         // The inbox of a removed group can be asked only when the group returns, which it does before the last check.
         let is_unasked = self.plan.takes[reader as usize] == Takes::Removed;
         // An inbox can be checked for a message without an envelope only while the log retains that.
-        let is_unchecked = fate.came_bare && message.is_pruned;
+        let is_unchecked = fate.came_bare && (message.is_pruned || message.lacks_row);
         fate.is_open()
+            || (message.lacks_row && self.is_queued(number, reader))
             || fate.has_expired
             || fate.was_dropped
             || is_unclaimed
             || message.was_given_up
             || (fate.was_taken_back && (is_in_gap || is_unasked || is_unchecked))
+    }
+
+    /// Whether the leader's disk has a message in a queue of `reader`.
+    fn is_queued(&self, number: usize, reader: Reader) -> bool {
+        let disk = &self.senders[self.leader].disk;
+        let copies = disk.copies.values().filter(|it| disk.number(it.sequence) == Some(number));
+        copies.flat_map(|it| &it.groups).any(|(queue, _)| Reader::of(queue) == Some(reader))
     }
 
     fn listed_gaps(&self, reader: Reader) -> Vec<LostMessages> {
@@ -244,10 +259,10 @@ impl Run {
             format!("message {stranded:?} still waits for {reader:?}: {status:?}")
         });
 
-        let query = "SELECT queue FROM wattle_outbox_progress WHERE state IN ('waiting', 'again', 'parked')";
-        let queues = self.shop.database.select(query, |row| row.get::<_, String>(0));
         let is_own = |queue: &Group| Reader::of(queue) == Some(reader);
-        let open = queues.iter().filter(|queue| is_own(&queue.parse().unwrap())).count();
+        let mut open = self.stored_progress();
+        open.retain(|it| is_own(&it.queue) && ["waiting", "again", "parked"].contains(&&*it.state));
+        let open = open.len();
         let own = status.iter().filter(|status| is_own(&status.group));
         let listed: usize = own.map(|status| status.waiting + status.parked).sum();
         // The node's disk may also hold copies of messages that another leader has settled, or that a restore has undone.
@@ -278,7 +293,8 @@ impl Run {
                 // Without an envelope, an inbox can't tell that it is behind, and takes a newer message.
                 let highest = if fate.was_taken_back { *of_checked } else { *of_all };
                 // A copy that has outlived the run of its log leaves without regard to the rows.
-                if !fate.came_as_leftover {
+                let is_apart = message.lacks_row && fate.was_resubscribed;
+                if !fate.came_as_leftover && !is_apart {
                     *of_all = number.max(*of_all);
                 }
                 if !fate.came_bare {
@@ -293,10 +309,9 @@ impl Run {
     }
 
     fn check_bounds(&mut self) {
-        let database = &self.shop.database;
-        let retained =
-            database.numbers("SELECT 1 FROM wattle_outbox_retained WHERE NOT is_unclaimed");
-        let sizes = database.numbers("SELECT length(value) FROM wattle_outbox_state");
+        let [_, mut retained] = self.stored_rows();
+        retained.retain(|number| !self.shop.unclaimed.contains(number));
+        let sizes: Vec<usize> = self.stored_values().values().map(String::len).collect();
         let fits = self.plan.max_messages.is_none_or(|most| retained.len() <= most as usize);
         self.ensure(fits, Oracle::Bounded, || format!("{} are retained", retained.len()));
         let fits = sizes.iter().all(|size| *size <= MAX_VALUE);
@@ -304,10 +319,8 @@ impl Run {
     }
 
     fn check_empty(&mut self) {
-        for table in ["wattle_outbox", "wattle_outbox_retained", "wattle_outbox_progress"] {
-            let left = self.shop.database.numbers(&format!("SELECT position FROM {table}"));
-            self.ensure(left.is_empty(), Oracle::Bounded, || format!("{table} keeps {left:?}"));
-        }
+        let left = self.stored_count();
+        self.ensure(left == 0, Oracle::Bounded, || format!("{left} rows and bodies are left"));
         let is_empty = self.senders[self.leader].outbox.is_empty();
         let status = self.status(self.leader);
         self.ensure(is_empty, Oracle::Bounded, || format!("the outbox keeps {status:?}"));

@@ -1,21 +1,23 @@
 //! The shop's database, and the nodes that drive its log and their outboxes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use rand::Rng as _;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group, Stamp};
+use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_mesh_core::outbox::{
     Action, Bodies, Config, CopiedMessage, GroupStatus, LogContext, LogId, LogName, LogOutput,
-    LogTask, Outbox, OutboxTime, OutboxWriter, Routes as _, SendOutcome, Sending, Settled,
-    Statements, StoredGroup, StoredMessage,
+    LogTask, NodeReply, NodeTask, Outbox, OutboxTime, OutboxWriter, Routes as _, SendOutcome,
+    Sending, Settled, Statements, StoredMessage, logged_providers,
 };
 use wattle_mesh_core::time::Time;
 
 use crate::app::Reader;
 use crate::database::Database;
+use crate::disk::Disk;
 use crate::network::{Flight, RECEIVER, Stage, View};
+use crate::on_node::OnNode;
 use crate::{Mutant, Run};
 
 /// The replicated database with the log.
@@ -44,19 +46,14 @@ pub(crate) struct Sender {
     last_leftover: u64,
     /// The settlements on their way to the disk.
     settling: VecDeque<(Group, u64, Settled)>,
-    disk: Disk,
+    pub(crate) disk: Disk,
 }
 
 enum Task {
     Running(Statements),
     Done(Result<Vec<SqlReply>, SqlError>),
-}
-
-#[derive(Default)]
-struct Disk {
-    next: u64,
-    copies: BTreeMap<u64, (StoredMessage, Vec<u8>)>,
-    groups: BTreeMap<Group, StoredGroup>,
+    RunningOnNode(NodeTask),
+    DoneOnNode(Result<NodeReply, SqlError>),
 }
 
 impl Shop {
@@ -77,7 +74,7 @@ impl Sender {
     }
 
     fn start(id: NodeId, disk: Disk, config: &Config) -> Self {
-        let stored = disk.copies.values().map(|(message, _)| message.clone());
+        let stored = disk.copies.values().cloned();
         Self {
             id,
             outbox: Outbox::new(config.clone(), disk.next.max(1), stored, disk.groups.clone()),
@@ -91,45 +88,29 @@ impl Sender {
         }
     }
 
+    fn settle(&mut self, mut settled: Vec<(Group, u64, Settled)>) {
+        if !self.outbox.settle_in_logs(&mut settled).is_empty() {
+            self.log_wakes = Time::ZERO;
+        }
+        self.settling.extend(settled);
+    }
+
     /// Records that its copies are no longer tied to their rows.
     pub(crate) fn end_run(&mut self) {
         self.last_leftover = self.disk.copies.keys().last().copied().unwrap_or(0);
     }
 }
 
-impl Disk {
-    fn keep(&mut self, copy: CopiedMessage) {
-        let CopiedMessage { sequence, subject, body, taken, through, groups } = copy;
-        let groups = groups.into_iter().map(|group| (group, None)).collect();
-        let size = body.len();
-        let message =
-            StoredMessage { sequence, subject, size, taken, through, origin: None, groups };
-        self.copies.insert(sequence, (message, body));
-        self.next = self.next.max(sequence + 1);
-    }
-
-    fn settle(&mut self, group: &Group, sequence: u64, how: &Settled) {
-        let Some((message, _)) = self.copies.get_mut(&sequence) else { return };
-        let Some(at) = message.groups.iter().position(|(other, _)| other == group) else { return };
-        match how {
-            Settled::Parked(why) => message.groups[at].1 = Some(why.clone()),
-            Settled::Handled | Settled::Expired => _ = message.groups.remove(at),
-        }
-        if message.groups.is_empty() {
-            self.copies.remove(&sequence);
-        }
-    }
-
-    /// The number of the message that is copied under `sequence`.
-    fn number(&self, sequence: u64) -> Option<usize> {
-        let (_, body) = Stamp::split(&self.copies.get(&sequence)?.1);
-        str::from_utf8(body).ok()?.parse().ok()
-    }
-}
-
 impl Run {
     pub(crate) fn open_log(&mut self) {
         let sender = &mut self.senders[self.leader];
+        if self.on_node.is_some() {
+            let Ok(providers) = logged_providers(&sender.disk);
+            sender.outbox.open_node_logs(providers);
+            sender.log = sender.outbox.node_logs().first().copied();
+            return;
+        }
+
         let name = LogName { store: "chain/shop".parse().unwrap(), database: "default".into() };
         let log = sender.outbox.open_log(name);
         sender.outbox.log_committed(log);
@@ -151,6 +132,7 @@ impl Run {
             flight.sender.take_if(|sender| *sender == index);
         }
         if index == self.leader {
+            self.on_node.iter_mut().for_each(OnNode::crash);
             self.open_log();
         }
     }
@@ -165,10 +147,16 @@ impl Run {
     }
 
     /// Calls `tell` for the open log, and wakes it.
-    pub(crate) fn tell_log<T>(&mut self, tell: impl FnOnce(&mut Outbox, LogId) -> T) -> T {
+    pub(crate) fn tell_log(&mut self, tell: impl FnOnce(&mut Outbox, LogId)) {
+        let log = self.senders[self.leader].log.unwrap();
+        self.tell_outbox(|outbox| tell(outbox, log));
+    }
+
+    /// Calls `tell` for the leader's outbox, and wakes its log.
+    pub(crate) fn tell_outbox<T>(&mut self, tell: impl FnOnce(&mut Outbox) -> T) -> T {
         let sender = &mut self.senders[self.leader];
         sender.log_wakes = Time::ZERO;
-        tell(&mut sender.outbox, sender.log.unwrap())
+        tell(&mut sender.outbox)
     }
 
     pub(crate) fn status(&self, index: usize) -> Vec<GroupStatus> {
@@ -182,6 +170,11 @@ impl Run {
         }
         if let Some(log) = self.senders[index].log {
             self.turn_log(index, log);
+        }
+
+        if !self.senders[index].outbox.opening_node_logs().is_empty() {
+            let sender = &self.senders[index];
+            return sender.task.is_some() || sender.log_wakes <= self.now();
         }
 
         let has_new_reach = std::mem::take(&mut self.senders[index].has_new_reach);
@@ -227,6 +220,14 @@ impl Run {
                     outbox.log_task_done(log, result, cx, out)
                 });
             }
+            Some(Task::RunningOnNode(task)) => {
+                self.senders[index].task = Some(Task::DoneOnNode(self.run_on_node(task)));
+            }
+            Some(Task::DoneOnNode(result)) => {
+                _ = self.with_context(index, |outbox, cx, _, out| {
+                    outbox.node_task_done(log, result, cx, out)
+                });
+            }
             None if self.senders[index].log_wakes <= self.now() => self.begin_task(index, log),
             None => {}
         }
@@ -246,7 +247,7 @@ impl Run {
                 sender.outbox.reserved(below);
             }
             Some(LogTask::Run(statements)) => sender.task = Some(Task::Running(statements)),
-            Some(LogTask::OnNode(_)) => unreachable!("no log on a node is open"),
+            Some(LogTask::OnNode(task)) => sender.task = Some(Task::RunningOnNode(task)),
         }
     }
 
@@ -285,6 +286,28 @@ impl Run {
         replies
     }
 
+    /// Like [`Run::run_statements`], for the log on the node.
+    fn run_on_node(&mut self, task: NodeTask) -> Result<NodeReply, SqlError> {
+        self.shop.tasks += 1;
+        let failure = SqlError::new(SqlErrorKind::Unavailable, "the disk has failed");
+        if self.fails() {
+            self.note("the log's task fails".into());
+            return Err(failure);
+        }
+
+        let is_write = task.is_write();
+        let reply = self.senders[self.leader].disk.run(task);
+        if is_write {
+            self.note("the log writes".into());
+            self.observe();
+        }
+        if is_write && self.fails() {
+            self.note("the log's write is reported as failed".into());
+            return Err(failure);
+        }
+        Ok(reply)
+    }
+
     /// Builds a delivery.
     pub(crate) fn load_bodies(&mut self, index: usize, sending: &Sending) -> Stage {
         let is_readable = index == self.leader && !self.fails();
@@ -296,7 +319,8 @@ impl Run {
         let sequences = sending.sequences.iter().copied();
         for (at, sequence) in sequences.clone().enumerate() {
             let is_bare = sending.envelopes.get(at).is_none_or(|envelope| envelope.log.is_none());
-            let is_leftover = sequence <= sender.last_leftover || index != self.leader;
+            let is_leftover = self.on_node.is_none()
+                && (sequence <= sender.last_leftover || index != self.leader);
             if let Some(number) = sender.disk.number(sequence).filter(|_| is_bare && is_leftover) {
                 let reader = Reader::of(&sending.group).unwrap();
                 self.messages[number].fates[reader as usize].came_as_leftover = true;
@@ -314,8 +338,8 @@ impl Run {
                 sender.outbox.bodies_read(query, Err(error))
             }
             Bodies::OnDisk(stored) => {
-                let copies = stored.iter().map_while(|it| sender.disk.copies.get(it));
-                let bodies: Vec<Vec<u8>> = copies.map(|(_, body)| body.clone()).collect();
+                let copies = stored.iter().map_while(|it| sender.disk.bodies.get(it));
+                let bodies: Vec<Vec<u8>> = copies.cloned().collect();
                 let stopped = Some(DeliveryStop::Failed("its body is not on the disk".into()));
                 if bodies.is_empty() {
                     Err(DeliveryReply { handled: 0, stopped })
@@ -351,7 +375,8 @@ impl Run {
         for queue in sender.outbox.queues_of(group) {
             let moved = sender.outbox.unpark(taken, &queue);
             for (old, new) in &moved {
-                let Some((message, body)) = sender.disk.copies.get(old).cloned() else { continue };
+                let Some(message) = sender.disk.copies.get(old).cloned() else { continue };
+                let body = sender.disk.bodies[old].clone();
                 let StoredMessage { subject, through, .. } = message;
                 let groups = [queue.clone()].into();
                 sender.disk.settle(&queue, *old, &Settled::Handled);
@@ -383,13 +408,14 @@ impl Run {
 
             parked.iter().for_each(|it| sender.disk.settle(&queue, *it, &Settled::Handled));
             sender.outbox.dropped(&queue, &parked, true);
-            sender.settling.extend(waiting.iter().map(|it| (queue.clone(), *it, Settled::Handled)));
+            sender
+                .settle(waiting.iter().map(|it| (queue.clone(), *it, Settled::Handled)).collect());
         }
         sender.log_wakes = Time::ZERO;
     }
 
     /// Runs `work` on a sender's outbox, and performs its output.
-    fn with_context<T>(
+    pub(crate) fn with_context<T>(
         &mut self,
         index: usize,
         work: impl FnOnce(&mut Outbox, LogContext<'_>, &View<'_>, &mut LogOutput) -> T,
@@ -445,7 +471,7 @@ impl Run {
                     {
                         self.messages[number].fates[reader as usize].was_parked = true;
                     }
-                    sender.settling.push_back((group, sequence, how));
+                    sender.settle(vec![(group, sequence, how)]);
                 }
                 Action::Assign { group, node } => {
                     sender.disk.groups.entry(group).or_default().node = Some(node);

@@ -95,7 +95,7 @@ impl Run {
     }
 
     /// Lets `turns` pass, each of at most `longest`.
-    fn pass(&mut self, turns: usize, longest: Duration) {
+    pub(crate) fn pass(&mut self, turns: usize, longest: Duration) {
         for _ in 0..turns {
             self.elapsed += Duration::from_millis(self.rng.up_to(longest).as_millis() as u64 + 1);
             self.turn();
@@ -107,6 +107,12 @@ impl Run {
         let reader = if self.rng.random_bool(0.6) { self.plan.changing } else { reader };
         let sender = self.rng.random_range(0..2);
         match step {
+            Step::RollBack | Step::RestartTill | Step::Reload if self.on_node.is_some() => {}
+            Step::RestartSender | Step::ChangeLeader | Step::LeadBriefly
+                if self.on_node.is_some() =>
+            {
+                self.restart_sender(self.leader);
+            }
             Step::Sell => self.sell(1..4, 0, true),
             Step::SellMany => self.sell(20..300, 0, true),
             Step::SellPoison => self.sell(1..2, 6, true),
@@ -128,6 +134,7 @@ impl Run {
             Step::RestartReceiver => self.restart_receiver(),
             Step::BackUp => {
                 self.shop.database.back_up();
+                self.on_node.iter_mut().for_each(|node| node.back_up(&self.senders[0].disk));
                 self.receiver.back_up();
             }
             Step::RestoreReceiver if reader == Reader::Warehouse => self.restore_receiver(reader),
@@ -152,41 +159,37 @@ impl Run {
     }
 
     /// Publishes messages in one transaction. Each handler fails up to `failures` times.
-    fn sell(&mut self, count: std::ops::Range<usize>, failures: u32, commits: bool) {
+    pub(crate) fn sell(&mut self, count: std::ops::Range<usize>, failures: u32, commits: bool) {
         let [till, sales]: [ComponentId; 2] =
             ["chain/till", "chain/sales"].map(|id| id.parse().unwrap());
         let desired = &self.declared.desired;
         let from = PublishedFrom::of(desired, MessageOrigin::Mesh, &till, &sales).unwrap();
-        let writer = self.shop.writers.choose(&mut self.rng).unwrap();
-        let database = &self.shop.database;
-        let first = self.messages.len();
+        if self.on_node.is_some() {
+            for _ in 0..self.rng.random_range(count) {
+                let message = self.draw_message(failures);
+                self.publish_on_node(&from, message);
+            }
+            return self.release_unawaited();
+        }
 
-        database.execute("BEGIN");
+        let writer = *[0, 1].choose(&mut self.rng).unwrap();
+        let first = self.messages.len();
+        self.shop.database.execute("BEGIN");
         for number in first..first + self.rng.random_range(count) {
-            let subject = self.rng.random_range(0..SUBJECTS.len());
+            let message = self.draw_message(failures);
+            let (database, desired) = (&self.shop.database, &self.declared.desired);
+            let writer: &OutboxWriter = &self.shop.writers[writer];
             // A handler that got such a body would find no such message.
             let body = if commits { number } else { usize::MAX }.to_string();
-            let name = SUBJECTS[subject].parse().unwrap();
+            let name = SUBJECTS[message.subject].parse().unwrap();
             let staged =
                 writer.stage(desired, (&till, &["shop".into()]), &from, &name, body.as_bytes());
             let Some(Published::Staged { statements, .. }) = staged else { panic!("not staged") };
             statements.iter().for_each(|statement| _ = database.run(statement).unwrap());
             database.execute(&format!("INSERT INTO sold VALUES ({number})"));
-
-            let fates = Reader::ALL.map(|reader| Fate {
-                is_due: reader == self.plan.changing || self.plan.takes(reader, subject),
-                failures: self.rng.random_range(0..=failures),
-                ..Fate::default()
-            });
-            self.messages.extend(commits.then(|| Message {
-                subject,
-                committed: self.elapsed,
-                has_met_older: self.older.is_some(),
-                fates,
-                ..Message::default()
-            }));
+            self.messages.extend(commits.then_some(message));
         }
-        database.end(commits);
+        self.shop.database.end(commits);
         if !commits {
             // A cached statement would outlive a table that this transaction has created.
             self.shop.database.forget_statements();
@@ -196,6 +199,17 @@ impl Run {
         self.note(format!("messages and their subjects: {:?}", Vec::from_iter(subjects)));
         self.release_unawaited();
         self.tell_log(Outbox::log_committed);
+    }
+
+    fn draw_message(&mut self, failures: u32) -> Message {
+        let subject = self.rng.random_range(0..SUBJECTS.len());
+        let fates = Reader::ALL.map(|reader| Fate {
+            is_due: reader == self.plan.changing || self.plan.takes(reader, subject),
+            failures: self.rng.random_range(0..=failures),
+            ..Fate::default()
+        });
+        let has_met_older = self.older.is_some();
+        Message { subject, committed: self.elapsed, has_met_older, fates, ..Message::default() }
     }
 
     /// Lets the other node lead for a moment, which is too short for this one to close its log.
@@ -210,10 +224,15 @@ impl Run {
     }
 
     fn restore_shop(&mut self) {
-        self.close_log();
-        let backup = self.shop.database.restore(&mut self.rng);
-        let sold = BTreeSet::from_iter(self.shop.database.numbers("SELECT number FROM sold"));
-        self.note(format!("the shop is restored to backup {backup}, up to {:?}", sold.last()));
+        let sold = if self.on_node.is_some() {
+            self.restore_node()
+        } else {
+            self.close_log();
+            self.shop.database.restore(&mut self.rng);
+            self.open_log();
+            BTreeSet::from_iter(self.shop.database.numbers("SELECT number FROM sold"))
+        };
+        self.note(format!("the shop is restored, up to {:?}", sold.last()));
         for (number, message) in self.messages.iter_mut().enumerate() {
             message.is_undone |= !sold.contains(&number);
             message.has_met_older |= self.older.is_some();
@@ -234,12 +253,12 @@ impl Run {
         }
         self.gaps.iter_mut().for_each(|gap| gap.may_be_unlisted = true);
         self.release_unawaited();
-        self.open_log();
     }
 
     pub(crate) fn subscribe(&mut self, reader: Reader, takes: Takes) {
         self.note(format!("{reader:?} takes {takes:?}"));
         self.plan.takes[reader as usize] = takes;
+        self.fates(reader).for_each(|fate| fate.was_resubscribed = true);
         self.declare();
     }
 
@@ -335,7 +354,7 @@ impl Run {
 
     /// Gives an order, and waits for its result. An order that takes too long ends with its log.
     fn order(&mut self, order: &Order) {
-        let ticket = self.tell_log(|outbox, _| outbox.order(order));
+        let ticket = self.tell_outbox(|outbox| outbox.order(order));
         for _ in 0..PATIENCE {
             if self.senders[self.leader].outbox.order_result(ticket).is_some() {
                 return;
