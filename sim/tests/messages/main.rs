@@ -47,8 +47,9 @@ const START: UnixMillis = UnixMillis(1_800_000_000_000);
 const ON_NODE: Range<u64> = 3000..5000;
 
 /// Seeds that have found a fault.
-const REGRESSIONS: [u64; 18] = [
-    175, 286, 338, 404, 456, 482, 614, 716, 881, 892, 917, 1050, 1595, 1717, 1736, 1953, 2001, 2306,
+const REGRESSIONS: [u64; 27] = [
+    175, 286, 287, 338, 404, 456, 482, 614, 716, 799, 881, 892, 917, 1050, 1595, 1717, 1736, 1953,
+    2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3398,
 ];
 
 /// A fault in the driver, which an oracle must catch.

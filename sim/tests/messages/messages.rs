@@ -21,6 +21,8 @@ pub(crate) struct Message {
     pub(crate) seen: Vec<UnixMillis>,
     /// Whether a restore has taken back its transaction.
     pub(crate) is_undone: bool,
+    /// Whether its node has been restored from a backup that has it.
+    pub(crate) is_from_backup: bool,
     /// Whether it is in no log, because it was published on a node while another one ran 0.3.
     pub(crate) lacks_row: bool,
     pub(crate) is_pruned: bool,

@@ -113,7 +113,11 @@ impl Run {
         }
 
         let state = format!("{message:?}");
-        let may_repeat = message.may_repeat(reader, group);
+        // A node knows the first copy of a row on the sender's disk by a sequence, which ends when it leaves its queue.
+        let has_left_queue =
+            self.on_node.is_some() && message.fates[reader as usize].was_resubscribed;
+        let may_repeat =
+            message.may_repeat(reader, group) || (has_left_queue && reader.inbox().is_none());
         self.ensure(may_repeat, Oracle::Once, || format!("{group} books {number} again: {state}"));
     }
 
@@ -223,7 +227,12 @@ impl Run {
         let is_unasked = self.plan.takes[reader as usize] == Takes::Removed;
         // An inbox can be checked for a message without an envelope only while the log retains that.
         let is_unchecked = fate.came_bare && (message.is_pruned || message.lacks_row);
+        // As in 0.3, a node takes a copy from a backup for handled if it was taken out of its queue after that backup.
+        let is_below_floor = message.is_from_backup
+            && (reader.inbox().is_none() || message.lacks_row)
+            && (fate.was_parked || fate.was_resubscribed);
         fate.is_open()
+            || is_below_floor
             || (message.lacks_row && self.is_queued(number, reader))
             || fate.has_expired
             || fate.was_dropped
@@ -293,7 +302,8 @@ impl Run {
                 // Without an envelope, an inbox can't tell that it is behind, and takes a newer message.
                 let highest = if fate.was_taken_back { *of_checked } else { *of_all };
                 // A copy that has outlived the run of its log leaves without regard to the rows.
-                let is_apart = message.lacks_row && fate.was_resubscribed;
+                let is_apart = message.lacks_row
+                    && (fate.was_resubscribed || self.receiver.was_restored[reader as usize]);
                 if !fate.came_as_leftover && !is_apart {
                     *of_all = number.max(*of_all);
                 }

@@ -34,6 +34,8 @@ pub(crate) struct Receiver {
     pub(crate) is_connected: bool,
     /// Whether the warehouse has subscribed after the start.
     pub(crate) has_late_warehouse: bool,
+    /// Whether each reader's database has ever been restored.
+    pub(crate) was_restored: [bool; 3],
     /// By reader. The auditor's is no inbox, and is never restored.
     pub(crate) databases: [Database; 3],
     inbox: Inbox,
@@ -48,6 +50,7 @@ impl Receiver {
         Self {
             is_connected: true,
             has_late_warehouse: false,
+            was_restored: [false; 3],
             databases: Reader::ALL.map(|_| Database::new(BOOKS)),
             inbox: Inbox::default(),
             remembered: Vec::new(),
@@ -86,6 +89,7 @@ impl Run {
 
     /// Restores the database of `reader`. The office's may take its node's disk along.
     pub(crate) fn restore_receiver(&mut self, reader: Reader) {
+        self.receiver.was_restored[reader as usize] = true;
         let before = self.receiver.booked(reader);
         let backup = self.receiver.databases[reader as usize].restore(&mut self.rng);
         let kept: BTreeSet<usize> = self.receiver.booked(reader).into_iter().collect();

@@ -235,6 +235,7 @@ impl Run {
         self.note(format!("the shop is restored, up to {:?}", sold.last()));
         for (number, message) in self.messages.iter_mut().enumerate() {
             message.is_undone |= !sold.contains(&number);
+            message.is_from_backup = self.on_node.is_some();
             message.has_met_older |= self.older.is_some();
         }
         self.observe();

@@ -57,6 +57,8 @@ pub(super) struct CatchUp {
     candidates: Vec<(RowKey, Progress)>,
     /// The bookmark that the inbox records first. It vouches for all that the inbox is then found to have.
     bookmark: Option<MessageId>,
+    /// Whether it, or one that was abandoned, has found messages to send again.
+    has_found: bool,
     can_ask: bool,
     is_asking: bool,
     has_asked_for_marks: bool,
@@ -137,6 +139,7 @@ impl CatchUp {
             unseen: heads.into_iter().filter(|head| !is_bookmark(head)).collect(),
             candidates: Vec::new(),
             bookmark: None,
+            has_found: false,
             can_ask: true,
             is_asking: false,
             has_asked_for_marks: false,
@@ -151,7 +154,9 @@ impl CatchUp {
     pub(super) fn visit(&mut self, row: &Row, log: &mut Log, cx: LogContext<'_>) {
         let Some(subscriber) = log.subscribers.get(&self.queue) else { return };
         self.unseen.retain(|head| *head != row.key.id());
-        let handled = row.progress.get(&self.queue).filter(|progress| {
+        let progress = row.progress.get(&self.queue);
+        self.has_found |= progress.is_some_and(|progress| progress.state == State::Again);
+        let handled = progress.filter(|progress| {
             progress.state == State::Handled && subscriber.position.is_of(&progress.note)
         });
         // A message that is sent again has a full lifetime.
@@ -163,7 +168,8 @@ impl CatchUp {
         }
     }
 
-    fn reopen(&self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
+    fn reopen(&mut self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
+        self.has_found = true;
         let again = Progress { state: State::Again, note: String::new(), ..handled };
         changes.set(&key, self.queue.clone(), Some(again));
     }
@@ -372,19 +378,21 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) {
-        let CatchUp { queue, lacking, unseen, bookmark, .. } = done;
-        // The newer messages must come after them.
-        self.withdraw_waiting(log, &queue, |_| true, out);
+        let CatchUp { queue, lacking, unseen, bookmark, has_found, .. } = done;
+        if has_found {
+            // The newer messages must come after them.
+            self.withdraw_waiting(log, &queue, |_| true, out);
+            self.subscriber(log, &queue).loading.leave_out(1);
+            log.reading.read_again_after(0);
+        }
 
         let subscriber = self.subscriber(log, &queue);
-        subscriber.loading.leave_out(1);
         let lost = subscriber.position.caught_up(&lacking, bookmark, !unseen.is_empty(), cx.wall);
         out.lost.extend(lost.map(|lost| (queue, lost)));
         subscriber.has_new_position = true;
         // The inbox may have gone back again meanwhile.
         subscriber.probe.request();
         subscriber.probe.end(cx.now);
-        log.reading.read_again_after(0);
         log.write_within(RESULT_DELAY);
     }
 }

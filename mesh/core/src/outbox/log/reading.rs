@@ -448,6 +448,9 @@ impl Outbox {
         // The older rows go first, if the change gives them a subscriber.
         if log.follow_subscriptions(cx) {
             log.inboxes.update(cx);
+        }
+        // A new message on the node may have shown the change since this page was asked for.
+        if log.reading.wanted.is_some_and(|wanted| wanted <= scan.after) {
             return;
         }
         let covered = scan.after.saturating_add(1)..=if is_last { i64::MAX } else { last };
