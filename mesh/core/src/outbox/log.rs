@@ -568,7 +568,6 @@ impl Outbox {
         log.follow_subscriptions(cx);
         log.inboxes.update(cx);
         self.review_loading(log, cx, out);
-        log.review_orphan(cx);
         log.review_probes(cx);
         log.review_trips(cx);
         if log.awaits_upgrade && cx.routes.all_read_envelopes() {

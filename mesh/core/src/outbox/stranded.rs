@@ -187,16 +187,19 @@ impl fmt::Display for LostSubjects<'_> {
             write!(f, " (except {})", listed(exceptions.into_iter()))?;
         }
 
+        if let Some(heir) = heir {
+            return write!(f, ". `{heir}` takes its place, and also gets the messages that wait");
+        }
+
         let which = match (is_published, is_removed) {
             (true, false) => ", which can still be published. Waiting and new messages stay",
             (true, true) => ", which can still be published. Waiting messages stay",
             (false, _) => ". Waiting messages stay",
         };
-        let to = heir.as_ref().map_or("TO_GROUP".into(), ToString::to_string);
         write!(
             f,
             "{which} in its queue for as long as `keep` says, and a later subscription that matches \
-             gets them. To hand them to an existing one: wattle message outbox move {group} {to}; to \
+             gets them. To hand them to an existing one: wattle message outbox move {group} TO_GROUP; to \
              delete them: wattle message outbox drop {group} --waiting --everywhere"
         )
     }

@@ -162,21 +162,31 @@ async fn the_attempts_of_a_message_outlast_a_crash() {
 }
 
 #[tokio::test]
-async fn the_handled_messages_of_a_removed_app_do_not_return_with_it() {
+async fn the_log_outlasts_the_removal_of_its_app() {
     let mesh = TestMesh::new().await;
     let node = alone(&mesh, mesh.node("shop"), manifest("")).await;
-    sell(&node, &["old"]).await;
-    becomes(&node, BOOKS, BOOKED, "old").await;
-    waiting(&node, <[Value]>::is_empty).await;
-    // The books are as a new database would be.
-    for statement in ["DELETE FROM booked", "DROP TABLE wattle_inbox"] {
-        sql(&node, BOOKS, statement).await.ok();
-    }
+    let backup = sell_around_a_backup(&mesh, &node, &node).await;
     node.verb(["app", "rm", "chain"]).await.ok();
-    backup_lacks(&mesh, &node, &book("old")).await;
-
     node.run(&manifest("").write(&mesh, "chain.toml").await, "chain/till", &node).await;
-    sell(&node, &["new"]).await;
-    becomes(&node, BOOKS, BOOKED, "new").await;
-    assert!(!outbox(&node, &[]).await.ok().contains("gap"));
+
+    node.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
+    sell(&node, &["d"]).await;
+    becomes(&node, BOOKS, BOOKED, "a b c d").await;
+}
+
+#[tokio::test]
+async fn a_parked_message_stays_parked_when_its_group_is_renamed() {
+    let mesh = TestMesh::new().await;
+    let once = || manifest("").with(SUBSCRIPTION, &format!("{SUBSCRIPTION}\nattempts = 1"));
+    let node = alone(&mesh, mesh.node("shop"), once()).await;
+    publish(&node, "sales.a", "INSERT INTO missing VALUES (1)").await;
+    prints(&node, &["outbox", "parked"], BOOKS, true).await;
+    sql(&node, BOOKS, "CREATE TABLE missing (one)").await.ok();
+
+    let renamed = once().with("group = \"books\"", "group = \"ledger\"");
+    node.apply(&renamed.write(&mesh, "chain.toml").await).await.ok();
+    prints(&node, &["outbox", "parked"], "chain/ledger", true).await;
+    becomes(&node, BOOKS, "SELECT count(*) FROM missing", "0").await;
+    outbox(&node, &["retry", "chain/ledger"]).await.ok();
+    becomes(&node, BOOKS, "SELECT count(*) FROM missing", "1").await;
 }

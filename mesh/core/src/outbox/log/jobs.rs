@@ -314,7 +314,7 @@ impl Outbox {
         for mut row in rows {
             match &mut job.purpose {
                 Purpose::CatchUp(catch_up) => catch_up.visit(&row, log, cx),
-                Purpose::Prune(pruning) => is_done |= !pruning.visit(&row, log, cx),
+                Purpose::Prune(pruning) => is_done |= !pruning.visit(&row, log),
                 Purpose::Reclaim => {
                     let takers = log.takers(&row, None, cx);
                     job.count += log.send_again(&mut row, takers, cx);

@@ -19,11 +19,9 @@ use wattle_contracts::trust::UnixMillis;
 use super::entries::{self, NodeReply, Published};
 use super::jobs::Purpose;
 use super::links::Link;
-use super::position::Position;
 use super::store::{Progress, RowKey, State, Writer};
 use super::{
     Load, Log, LogContext, LogId, LogName, LogOutput, RESULT_DELAY, Routes, unclaimed_queue,
-    versions,
 };
 use crate::outbox::{
     Full, MessageOrigin, Outbox, OutboxTime, PublishedFrom, PublishedThrough, QueueKey, Settled,
@@ -180,23 +178,6 @@ impl Log {
         let bereft = self.bereft_queues(subject, groups, subscriptions);
         groups.extend(bereft.iter().cloned());
         !bereft.is_empty()
-    }
-
-    /// Whether its app is gone, so that its handled messages are nobody's.
-    pub(super) fn is_orphan(&self, cx: LogContext<'_>) -> bool {
-        self.on_node.is_some() && versions(cx.desired, &self.name.store.app).next().is_none()
-    }
-
-    /// Forgets what the inboxes of a removed app have handled. The app's next life must not take that for lost.
-    pub(super) fn review_orphan(&mut self, cx: LogContext<'_>) {
-        if !self.is_orphan(cx) {
-            return;
-        }
-        for subscriber in self.subscribers.values_mut().filter(|one| !one.position.is_blank()) {
-            subscriber.position = Position::default();
-            subscriber.has_new_position = true;
-            self.write_within = Some(Duration::ZERO);
-        }
     }
 }
 

@@ -101,11 +101,6 @@ impl Position {
         if self.inbox == self.recorded_in { &self.heads } else { &[] }
     }
 
-    /// Whether it knows of no message, and has nothing to report.
-    pub(super) fn is_blank(&self) -> bool {
-        self.heads.is_empty() && self.marks.is_empty() && self.lost.is_empty() && self.given_up == 0
-    }
-
     pub(super) fn marks(&self) -> impl Iterator<Item = MessageId> {
         self.marks.iter().map(|mark| mark.id)
     }

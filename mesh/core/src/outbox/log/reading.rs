@@ -626,7 +626,13 @@ impl Outbox {
             }
             if !to.is_empty() {
                 self.withdraw_row(log, &row.key, &queue, out);
+                let parked = row.progress.get(&queue).filter(|it| is_parked_here(it)).cloned();
+                to.retain(|heir| !row.progress.contains_key(heir));
                 log.hand_over(row, &queue, &to, cx);
+                // Only an operator retries it.
+                for heir in to.into_iter().filter(|_| parked.is_some()) {
+                    log.record(row, heir, parked.clone());
+                }
             }
         }
     }

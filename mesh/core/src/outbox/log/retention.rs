@@ -59,7 +59,7 @@ impl Usage {
 
 impl Pruning {
     /// Deletes `row` if it must go. Returns false from the first that may stay.
-    pub(super) fn visit(&mut self, row: &Row, log: &mut Log, cx: LogContext<'_>) -> bool {
+    pub(super) fn visit(&mut self, row: &Row, log: &mut Log) -> bool {
         let is_old = self.completed_until.is_some_and(|until| row.completed <= until);
         self.is_over |= !is_old && self.excess_messages == 0 && self.excess_bytes == 0;
         if self.is_over {
@@ -69,9 +69,6 @@ impl Pruning {
         self.excess_messages = self.excess_messages.saturating_sub(1);
         self.excess_bytes = self.excess_bytes.saturating_sub(row.size);
         log.changes.pruned.push(row.key.position);
-        if log.is_orphan(cx) {
-            return true;
-        }
         for (queue, progress) in &row.progress {
             let Some(subscriber) = log.subscribers.get_mut(queue) else { continue };
             if progress.state == State::Unclaimed {
@@ -166,10 +163,6 @@ impl Outbox {
     }
 
     fn bounds(&self, log: &Log, class: &Class, cx: LogContext<'_>) -> Bounds {
-        if log.is_orphan(cx) {
-            return Bounds { age: Duration::ZERO, messages: 0, bytes: 0 };
-        }
-
         let name = class.provider.parse().ok();
         let specs = || {
             let apps = versions(cx.desired, &log.name.store.app);

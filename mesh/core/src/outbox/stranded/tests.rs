@@ -126,10 +126,10 @@ fn a_partial_overlap_names_what_is_lost_and_what_stays() {
 }
 
 #[test]
-fn a_renamed_group_is_offered_as_the_target_and_one_with_its_own_copies_is_not() {
+fn a_renamed_group_is_named_as_the_successor_and_one_with_its_own_copies_is_not() {
     let old = subscribes("office", "sales.>", "");
     let new = subscribes("clerk", "sales.>", "group = \"books\"");
-    let parts = ["Waiting messages stay", "move chain/chain chain/books;"];
+    let parts = ["`chain/books` takes its place"];
     is_one_with(&changed(&[&old], &[&new]), &parts);
     is_one_with(&changed(&[&old, &new], &[&new]), &["move chain/chain TO_GROUP;"]);
 }
