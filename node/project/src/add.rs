@@ -98,7 +98,8 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
     let root = project.manifest.parent().unwrap_or(start);
     let part = choose(&project, start, addition.component.as_ref())?;
     let capabilities = addition.capabilities.as_slice();
-    let has_sql = capabilities.contains(&Capability::Sql);
+    let has_sql =
+        capabilities.iter().any(|one| matches!(one, Capability::Sql | Capability::Outbox));
     let mut edits = Edits::default();
     let app = manifest::edit(&mut edits, &project.manifest, part, addition)?.app;
     if part.language == Language::Rust {

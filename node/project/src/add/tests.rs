@@ -100,6 +100,7 @@ fn an_outbox_gets_a_database_unless_it_has_one() {
     let manifest = project.read("app.toml");
     assert!(manifest.contains(r#"uses = ["messages", "sql"]"#), "{manifest}");
     assert!(manifest.contains(r#"outbox = "sql""#), "{manifest}");
+    assert!(project.read("Cargo.toml").contains(r#"features = ["sql"]"#));
 
     let before = "app = 'a'\n[component.service]\nsource = '.'\nuses = ['news']\n\
                   [provider.shop]\ncontract = 'wattle:sql'\n\
