@@ -188,6 +188,26 @@ async fn a_durable_message_that_cannot_be_delivered_is_parked_and_holds_up_no_ot
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_durable_message_without_a_subscriber_goes_to_a_later_one() {
+    let name = "a_durable_message_without_a_subscriber_goes_to_a_later_one";
+    if !programs(name, &["mosquitto", "mosquitto_passwd"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let broker = Mosquitto::start(&mesh, "secret").await;
+    let node = mesh.node("a").start().await;
+    node.apply(&broker.manifest("notes.>", "", "").write(&mesh, "app.toml").await).await.ok();
+    is_connected(&node, &node).await;
+
+    // MQTT's `notes/#` also matches `notes`.
+    broker.publish(DURABLE, &[("notes", "unclaimed"), ("notes/a", "claimed")]).await;
+    has(&node, "messages", &["notes.a claimed"]).await;
+    let wider = broker.manifest("notes.>\", \"notes", "", "");
+    node.apply(&wider.write(&mesh, "app.toml").await).await.ok();
+    has(&node, "messages", &["notes unclaimed", "notes.a claimed"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retried_body_that_fits_into_no_frame_is_parked_again() {
     let name = "a_retried_body_that_fits_into_no_frame_is_parked_again";
     if !programs(name, &["mosquitto", "mosquitto_passwd"]) {

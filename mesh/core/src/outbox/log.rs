@@ -740,9 +740,10 @@ impl Log {
         self.follow(Some(&published.cloned().collect::<Vec<_>>()), cx.routes)
     }
 
-    /// The same for a log on the node. Once its provider is gone, its rows may have any subject.
+    /// The same for a log on the node. The rows of a broker, or of a provider that is gone, may have any subject.
     fn follow_declared(&mut self, routes: &dyn Routes) -> bool {
-        self.follow(routes.router().subscriptions.subjects_of(&self.name.store), routes)
+        let subjects = routes.router().subscriptions.subjects_of(&self.name.store);
+        self.follow(subjects.filter(|subjects| !subjects.is_empty()), routes)
     }
 
     fn follow(&mut self, published: Option<&[SubjectPattern]>, routes: &dyn Routes) -> bool {
@@ -750,11 +751,13 @@ impl Log {
             Some(patterns) => patterns.iter().map(SubjectPattern::first_token).collect(),
             None => [None].into(),
         };
-        let subscribed = routes.router().subscriptions.in_mesh().filter(|(_, pattern)| {
+        let (subscriptions, store) = (routes.router().subscriptions, self.name.store.clone());
+        let subscribed = subscriptions.in_mesh().filter(|(_, pattern)| {
             let token = pattern.first_token();
             token.is_none() || first_tokens.contains(&token) || first_tokens.contains(&None)
         });
-        let is_changed = self.history.update(subscribed.collect());
+        let is_changed =
+            self.history.update(subscribed.chain(subscriptions.at_broker(&store)).collect());
         if is_changed {
             self.has_new_history = true;
             self.write_within(RESULT_DELAY);

@@ -261,6 +261,16 @@ impl Subscriptions {
         all.map(|one| (&one.group, &one.pattern))
     }
 
+    /// Each pattern by which a group gets the messages of the broker of `provider`.
+    pub(super) fn at_broker(
+        &self,
+        provider: &ComponentId,
+    ) -> impl Iterator<Item = (&Group, &SubjectPattern)> {
+        let all = self.patterns.values().flatten();
+        let own = all.filter(move |one| matches!(&one.of, Side::Broker(of) if of == provider));
+        own.map(|one| (&one.group, &one.pattern))
+    }
+
     /// The subscriptions to `subject`, one for each pattern that matches.
     fn matching(&self, subject: &Subject) -> impl Iterator<Item = &Subscription> {
         let first = subject.as_str().split('.').next().map(Into::into);

@@ -38,7 +38,7 @@ pub(super) struct Intake {
     pub(super) report: SessionReporter,
 }
 
-/// A message that has recipients.
+/// A message with its recipients.
 struct Routed {
     from: PublishedFrom,
     subject: Subject,
@@ -94,6 +94,7 @@ impl Intake {
     }
 
     /// Puts a durable message into the outbox, once that has room. Returns no write if the message is dropped.
+    /// One without a recipient goes into the log, where a later subscription may find it.
     async fn keep(&self, message: Incoming) -> Result<Option<Write>, MeshPublishError> {
         let Some(Routed { from, subject, trace, .. }) = self.route(&message) else {
             return Ok(None);
@@ -133,7 +134,8 @@ impl Intake {
         if message.body.len() > MAX_BODY {
             return self.report.dropped(DropReason::TooLarge, &message.name);
         }
-        if let Some(Routed { subject, groups, trace, .. }) = self.route(&message) {
+        let routed = self.route(&message).filter(|routed| !routed.groups.is_empty());
+        if let Some(Routed { subject, groups, trace, .. }) = routed {
             self.live.push(
                 groups.into_iter().collect(),
                 LiveMessage { subject, body: message.body.into() },
@@ -143,12 +145,8 @@ impl Intake {
         }
     }
 
-    /// Finds the recipients of a message, or counts it as dropped. Left on the broker, it would hold up all others.
+    /// Finds the recipients of a message, and counts it as dropped if it has none. Left on the broker, it would hold up all others.
     fn route(&self, message: &Incoming) -> Option<Routed> {
-        let dropped = |reason| {
-            self.report.dropped(reason, &message.name);
-            None
-        };
         let subject = if message.is_shortened {
             BrokerName::fit(&message.subject, &self.patterns)
         } else {
@@ -160,7 +158,10 @@ impl Intake {
         let groups = self.messenger.recipients(&from, &subject);
         if groups.is_empty() {
             // The echo of a bridge's own message is no loss.
-            return if is_own { None } else { dropped(DropReason::Unsubscribed) };
+            if is_own {
+                return None;
+            }
+            self.report.dropped(DropReason::Unsubscribed, &message.name);
         }
         let start = || call_spans::receive_message(subject.as_str(), &self.provider);
         let (trace, span) = self.tracer.begin_trace(ClientTrace::default(), start);
