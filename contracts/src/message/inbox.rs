@@ -122,7 +122,10 @@ pub enum BatchOutcome {
         last: Result<(), CallError>,
     },
     /// The transaction was lost, or its commit has failed. It is unknown which of its messages is at fault, if any.
-    Undone,
+    Undone {
+        /// Number of messages before the last one that was begun. Their handlers were quick.
+        earlier: usize,
+    },
 }
 
 /// The outcome of a message that was handled alone.

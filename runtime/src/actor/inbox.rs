@@ -102,14 +102,14 @@ impl Actor {
                 Ok(None) => break,
                 Err(_) => {
                     _ = batch.inbox.end(&batch.own, false).await;
-                    return Ok(BatchOutcome::Undone);
+                    return Ok(BatchOutcome::Undone { earlier: earlier + 1 });
                 }
             }
         }
 
         match batch.inbox.end(&batch.own, true).await {
             Ok(()) => Ok(BatchOutcome::Ended { earlier, last }),
-            Err(_) if is_shared => Ok(BatchOutcome::Undone),
+            Err(_) if is_shared => Ok(BatchOutcome::Undone { earlier }),
             Err(error) => Err(self.not_recorded(&batch.own, &error)),
         }
     }

@@ -23,19 +23,19 @@ impl MessageBatch {
 
     /// Runs the handlers, and returns the result of the last one.
     pub(super) async fn run(&self, actor: &Actor, context: CallContext) -> Result<(), CallError> {
-        let mut rest = self.followers.iter();
+        let mut rest = self.followers.iter().zip(1..);
         let mut followers = std::iter::from_fn(|| {
-            let follower = copy(rest.next()?);
+            let (follower, earlier) = rest.next()?;
             // An execution that times out is dropped with its transaction.
-            *self.outcome() = Some(BatchOutcome::Undone);
-            Some((context.clone(), follower))
+            *self.outcome() = Some(BatchOutcome::Undone { earlier });
+            Some((context.clone(), copy(follower)))
         });
         let outcome = actor.handle_batch(context.clone(), copy(&self.first), &mut followers).await;
 
         *self.outcome() = Some(outcome.clone());
         match outcome {
             BatchOutcome::Ended { last, .. } => last,
-            BatchOutcome::Undone => Ok(()),
+            BatchOutcome::Undone { .. } => Ok(()),
         }
     }
 

@@ -42,6 +42,9 @@ pub struct Handling {
     first_of_batch: Option<(u64, Vec<u8>)>,
     /// Whether a batch was undone. The remaining messages get a transaction each, which shows the one that is at fault.
     is_one_by_one: bool,
+    /// Number of that batch's messages that are begun even after the time slice. Otherwise the next delivery would put them
+    /// into a batch with the same slow message, and so once for each of them.
+    to_repeat: usize,
     handled: u32,
     /// Number of handled messages that are not on disk yet.
     unwritten: usize,
@@ -118,6 +121,7 @@ impl Handling {
             current: None,
             first_of_batch: None,
             is_one_by_one: false,
+            to_repeat: 0,
             handled: 0,
             unwritten: 0,
             write_error: None,
@@ -153,7 +157,7 @@ impl Handling {
             return Next::Repeated;
         }
         let is_late = self.handled > 0 && now.since(self.begun) > DELIVERY_TIME_SLICE;
-        if is_late || !conditions.is_awaited {
+        if (is_late && self.to_repeat == 0) || !conditions.is_awaited {
             return self.stop(None);
         }
         if !conditions.is_available {
@@ -161,6 +165,7 @@ impl Handling {
             return self.stop(Some(DeliveryStop::NotHere));
         }
         self.current = Some(memory);
+        self.to_repeat = self.to_repeat.saturating_sub(1);
         let has_followers = self.sharing().next().is_some();
         self.first_of_batch = has_followers.then(|| (sequence, body.clone()));
         Next::Handle(self.id(sequence), body)
@@ -183,9 +188,12 @@ impl Handling {
                 }
                 return Some(last);
             }
-            (BatchOutcome::Undone, Some(first)) => self.messages.push_front(first),
+            (BatchOutcome::Undone { earlier }, Some(first)) => {
+                self.messages.push_front(first);
+                self.to_repeat = earlier;
+            }
             // Without its body, the message can only be delivered again.
-            (BatchOutcome::Undone, None) => self.is_over = true,
+            (BatchOutcome::Undone { .. }, None) => self.is_over = true,
         }
         self.current = None;
         self.is_one_by_one = true;

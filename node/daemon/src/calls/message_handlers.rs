@@ -60,7 +60,11 @@ impl MessageHandler for LocalHandlers {
             };
             let call = deliver_batch(Arc::clone(&router), actor, message, followers);
             // An error that is the first message's comes again when that is alone.
-            router.executor.run(component, call).await.unwrap_or(BatchOutcome::Undone)
+            router
+                .executor
+                .run(component, call)
+                .await
+                .unwrap_or(BatchOutcome::Undone { earlier: 0 })
         })
     }
 
@@ -156,7 +160,7 @@ async fn deliver_batch(
     let undone = || CallError::new(ErrorKind::Trapped, "its batch was undone, and is repeated");
     match &outcome {
         BatchOutcome::Ended { last, .. } => end_span(span, last),
-        BatchOutcome::Undone => end_span(span, &Err::<(), _>(undone())),
+        BatchOutcome::Undone { .. } => end_span(span, &Err::<(), _>(undone())),
     }
     Ok(outcome)
 }

@@ -159,7 +159,7 @@ fn a_batch_acknowledges_the_messages_before_the_one_that_has_failed() {
 fn the_messages_of_an_undone_batch_are_begun_again_one_by_one() {
     let mut inbox = Inbox::default();
     let mut handling = begun_for_inbox(&mut inbox);
-    assert_eq!(handling.batch_ended(BatchOutcome::Undone), None);
+    assert_eq!(handling.batch_ended(BatchOutcome::Undone { earlier: 2 }), None);
     assert_eq!(handling.reply(), DeliveryReply { handled: 0, stopped: None });
 
     for sequence in 1..=3 {
@@ -169,4 +169,19 @@ fn the_messages_of_an_undone_batch_are_begun_again_one_by_one() {
         handling.handled(&mut inbox);
     }
     assert_eq!(handling.reply(), DeliveryReply { handled: 3, stopped: None });
+}
+
+#[test]
+fn the_messages_before_a_slow_one_that_has_undone_their_batch_outlast_the_time_slice() {
+    let mut inbox = Inbox::default();
+    let mut handling = begun_for_inbox(&mut inbox);
+    assert_eq!(handling.batch_ended(BatchOutcome::Undone { earlier: 2 }), None);
+
+    let late = at(0).plus(2 * DELIVERY_TIME_SLICE);
+    for sequence in 1..=2 {
+        assert!(is_given(&handling.next(late, &inbox, READY), sequence));
+        handling.handled(&mut inbox);
+    }
+    assert!(matches!(handling.next(late, &inbox, READY), Next::End));
+    assert_eq!(handling.reply(), DeliveryReply { handled: 2, stopped: None });
 }
