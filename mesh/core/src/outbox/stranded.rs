@@ -245,7 +245,7 @@ fn left_rows(before: &App, after: &App) -> Vec<String> {
         };
         warnings.push(format!(
             "the provider `{}/{name}` {change} the outbox `{outbox}`. Messages that it no longer allows are \
-             delivered only until the app changes again, and then stay unlisted in the table `wattle_outbox`: \
+             delivered only until the app changes again, and then stay in the table `wattle_outbox`: \
              wait until `wattle message outbox` lists none",
             before.name
         ));
