@@ -119,6 +119,40 @@ async fn an_inbox_books_each_message_once_although_its_sender_is_restored() {
     becomes(&node, "plant/books", booked, "71 of 71").await;
 }
 
+#[tokio::test]
+async fn a_cancelled_message_that_a_restore_brings_back_is_no_duplicate() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    let manifest = ManifestText::new(MANIFEST)
+        .with("component = \"desk\"", "component = \"clerk\"")
+        .with("inbox = \"data\"", "inbox = \"books\"")
+        .and("[component.clerk]\nwasm = \"dispatcher.wasm\"\nuses = [\"books\"]\n")
+        .and("[provider.books]\ncontract = \"wattle:sql\"\n");
+    declare(&mesh, &node, manifest).await;
+    node.verb(["sql", "plant/books", CREATE_SEEN]).await.ok();
+    let booked = "SELECT count(*) FROM seen";
+    let publish_all = ["sql", "plant/data", "UPDATE wattle_outbox_later SET due = 0"];
+
+    run(&node, &schedule("cancelled", DAY)).await;
+    let backup = mesh.folder().join("data.backup").display().to_string();
+    node.verb(["store", "backup", "plant/data", &backup]).await.ok();
+    run(&node, "cancel cancelled").await;
+
+    // After the restart, the log's lowest sequence is above the cancelled one.
+    let others = (1..=70).map(|key| schedule(&key.to_string(), if key == 1 { 0 } else { DAY }));
+    run(&node, &format!("begin; {}; commit", others.collect::<Vec<_>>().join("; "))).await;
+    becomes(&node, "plant/books", booked, "1").await;
+    node.kill();
+    node.restart().await;
+    becomes(&node, "plant/data", SCHEDULED, "69").await;
+    node.verb(publish_all).await.ok();
+    becomes(&node, "plant/books", booked, "70").await;
+
+    node.verb(["store", "restore", &backup, "plant/data", "--replace"]).await.ok();
+    node.verb(publish_all).await.ok();
+    becomes(&node, "plant/books", booked, "71").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_publishes_each_message_once_and_in_order() {
     if !Clock::is_available("the_next_leader_publishes_each_message_once_and_in_order") {
