@@ -48,10 +48,9 @@ const LOAD: [&str; 3] = [
     // With `min`, SQLite takes `completed` from the same row.
     "SELECT provider, is_unclaimed, count(*), sum(length(body)), completed, min(position) \
      FROM wattle_outbox_retained GROUP BY provider, is_unclaimed",
-    "SELECT writer, min(lowest, coalesce(\
-       (SELECT min(sequence) FROM wattle_outbox_later WHERE writer = kept.writer), lowest)) \
-     FROM (SELECT writer, min(sequence) AS lowest FROM (SELECT writer, sequence FROM wattle_outbox_retained \
-       UNION ALL SELECT writer, sequence FROM wattle_outbox) GROUP BY writer) AS kept",
+    // A restore can bring back a scheduled message that was cancelled, so an inbox may forget no id of such a writer.
+    "SELECT writer, min(sequence) FROM (SELECT writer, sequence FROM wattle_outbox_retained \
+     UNION ALL SELECT writer, sequence FROM wattle_outbox) WHERE writer NOT GLOB 'later-*' GROUP BY writer",
 ];
 
 /// The floor of the row `message`. Lower sequences of its writer may still be scheduled.
