@@ -152,7 +152,7 @@ impl<'a> MessageRouter<'a> {
         let known = view.known_nodes().filter(|node| is_eligible(node.labels()));
         let known = known.map(|node| is_at_site(node.labels()));
         let listed = self.sites.members().filter(|labels| is_eligible(labels));
-        let are_at_site: BTreeSet<bool> = known.chain(listed.map(|it| is_at_site(it))).collect();
+        let are_at_site: BTreeSet<bool> = known.chain(listed.map(is_at_site)).collect();
         are_at_site == [true].into()
     }
 
