@@ -47,9 +47,9 @@ const START: UnixMillis = UnixMillis(1_800_000_000_000);
 const ON_NODE: Range<u64> = 3000..5000;
 
 /// Seeds that have found a fault.
-const REGRESSIONS: [u64; 27] = [
+const REGRESSIONS: [u64; 30] = [
     175, 286, 287, 338, 404, 456, 482, 614, 716, 799, 881, 892, 917, 1050, 1595, 1717, 1736, 1953,
-    2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3398,
+    2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3398, 4198, 4258, 4823,
 ];
 
 /// A fault in the driver, which an oracle must catch.

@@ -128,7 +128,10 @@ impl Run {
         for message in self.messages.iter_mut().filter(|one| one.is_pruned && one.is_in(lost)) {
             let fate = &mut message.fates[reader as usize];
             fate.was_in_gap |= fate.was_taken_back;
-            is_true |= fate.was_taken_back;
+            // An inbox may have forgotten that it had the message under another name, and then can't rule out its loss.
+            let is_inherited = fate.handled_by.as_ref().is_some_and(|group| *group != queue);
+            is_true |= fate.was_taken_back
+                || (is_inherited && self.receiver.was_restored[reader as usize]);
         }
         self.ensure(is_true, Oracle::TrueGap, || format!("{queue} has lost nothing in {lost:?}"));
         self.gaps.push(Gap { queue, lost, may_be_unlisted: false });
@@ -256,12 +259,18 @@ impl Run {
     }
 
     fn check_waiting(&mut self, reader: Reader) {
+        // As in 0.3, refused messages that are in no log can use up the window of their queue.
+        let is_clogged = self.messages.iter().enumerate().any(|(number, message)| {
+            message.lacks_row
+                && !self.plan.takes(reader, message.subject)
+                && self.is_queued(number, reader)
+        });
         let stranded = self.messages.iter().position(|message| {
             let fate = &message.fates[reader as usize];
             let waits = fate.is_open() && fate.state.as_deref() != Some("parked");
             // A copy can wait for a group of which the restored log has never heard, until an operator moves it.
             let needs_move = fate.is_forgotten && message.has_met_older && reader == Reader::Office;
-            waits && !needs_move && self.plan.takes(reader, message.subject)
+            waits && !needs_move && !is_clogged && self.plan.takes(reader, message.subject)
         });
         let status = self.status(self.leader);
         self.ensure(stranded.is_none(), Oracle::Drained, || {

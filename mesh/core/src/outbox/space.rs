@@ -293,26 +293,29 @@ impl Outbox {
         groups: &BTreeSet<Group>,
         can_wait: bool,
     ) -> Result<(), Full> {
-        self.make_room_for(account, (1, size), groups, can_wait)
+        self.make_room_beside(account, size, groups, can_wait, (0, 0))
     }
 
-    /// Like [`Outbox::make_room`], for several `messages` with this total `size`.
-    pub(super) fn make_room_for(
+    /// Like [`Outbox::make_room`], if as many `messages` and `bytes` are accepted that no queue counts yet.
+    pub(super) fn make_room_beside(
         &mut self,
         account: u32,
-        (messages, size): (usize, u64),
+        size: u64,
         groups: &BTreeSet<Group>,
         can_wait: bool,
+        (messages, bytes): (usize, u64),
     ) -> Result<(), Full> {
         let limit = self.limit(account);
-        let wanted = Usage { messages, bytes: size.saturating_add(overhead(groups)) };
+        let uncounted = Usage { messages, bytes };
+        let wanted =
+            uncounted.plus(Usage { messages: 1, bytes: size.saturating_add(overhead(groups)) });
         let shortages = self.shortages(account, limit, wanted, groups);
         let Some(first) = shortages.first() else { return Ok(()) };
 
         let remaining = if can_wait || wanted.bytes > limit.bytes {
             Err(first)
         } else {
-            self.push_out(account, groups, &shortages)
+            self.push_out(account, groups, &shortages, uncounted)
         };
         remaining.map_err(|Shortage { app, used, .. }| {
             let own = self.space.own(account);

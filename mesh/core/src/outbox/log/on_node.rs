@@ -248,9 +248,8 @@ impl Outbox {
         // The log stays open meanwhile, since it must hear of the messages that give way.
         let (through, size) = (from.through.as_ref(), cost(subject, accepted.body.len()));
         if append.known.is_none() {
-            let (rows, bytes) = unread.unwrap_or_default();
             let account = self.space.account(through);
-            self.make_room_for(account, (rows + 1, bytes + size), &groups, false)?;
+            self.make_room_beside(account, size, &groups, false, unread.unwrap_or_default())?;
         }
         self.publish(time, subject, accepted.body.len(), &accepted.groups, through)?;
 

@@ -827,11 +827,20 @@ impl Outbox {
                 continue;
             }
             let waiting = log.progress(State::Waiting, row, cx);
-            let link = Link { is_copied: true, ..link_of(log, row, checked, &waiting, cx) };
+            let mut link = Link { is_copied: true, ..link_of(log, row, checked, &waiting, cx) };
+            let holders = self.holders_of(sequence);
+            // The envelope is the same for all of them.
+            let mut each =
+                holders.iter().map(|(queue, _)| log.stand_ins(row, &checked.subject, queue));
+            let mut formerly = each.next().unwrap_or_default();
+            each.for_each(|others| formerly.retain(|group| others.contains(group)));
+            if !formerly.is_empty() {
+                link.details.get_or_insert_default().formerly = formerly;
+            }
             log.deadlines.extend(link.stamp().deadline.map(|deadline| (deadline, sequence)));
             self.logs.links.insert(sequence, link, None);
 
-            for (queue, parked) in self.holders_of(sequence) {
+            for (queue, parked) in holders {
                 // It would overtake an earlier row. An inbox recognizes the message in its new place.
                 let is_ahead = self.subscriber(log, &queue).loading.has_lacked
                     && parked.is_none()

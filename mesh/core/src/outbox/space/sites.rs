@@ -47,12 +47,13 @@ impl Outbox {
         account: u32,
         groups: &BTreeSet<Group>,
         shortages: &'s [Shortage],
+        uncounted: Usage,
     ) -> Result<(), &'s Shortage> {
         let mut victims = Victims::new();
         for shortage in shortages {
             match self.victims(account, groups, shortage) {
                 Some(found) => victims.extend(found),
-                None if self.may_exceed(account, groups, shortage) => {}
+                None if self.may_exceed(account, groups, shortage, uncounted) => {}
                 None => return Err(shortage),
             }
         }
@@ -146,8 +147,14 @@ impl Outbox {
     }
 
     /// Whether a message is accepted despite `shortage`: a full site holds messages that must stay, and each of `groups` is
-    /// elsewhere, with less than an equal share of as many.
-    fn may_exceed(&self, account: u32, groups: &BTreeSet<Group>, shortage: &Shortage) -> bool {
+    /// elsewhere, with less than an equal share of as many. The `uncounted` messages may all be for it.
+    fn may_exceed(
+        &self,
+        account: u32,
+        groups: &BTreeSet<Group>,
+        shortage: &Shortage,
+        uncounted: Usage,
+    ) -> bool {
         let weights = self.weights(account, shortage, |_| true);
         let full_sites = full_sites(&weights, groups, shortage);
         let is_full =
@@ -160,7 +167,7 @@ impl Outbox {
         let newcomers = groups.iter().filter(|group| !weights.contains_key(*group)).count();
         let queues = (weights.len() + newcomers) as u64;
         groups.iter().all(|group| {
-            let weight = weights.get(group).copied().unwrap_or(0);
+            let weight = weights.get(group).copied().unwrap_or(0) + shortage.unit.of(uncounted);
             !is_full(group) && weight.saturating_mul(queues) < most
         })
     }
