@@ -129,7 +129,7 @@ impl Chain {
     /// Commits `count` messages at once. Returns the time until all are acknowledged, and the memory meanwhile.
     async fn deliver(&self, count: u64, subjects: u64) -> Result<(Duration, String)> {
         let memory =
-            || anyhow::Ok([status(&self.till, "RssAnon")?, status(&self.office, "RssAnon")?]);
+            || anyhow::Ok((status(&self.till, "RssAnon")?, status(&self.office, "RssAnon")?));
         let body = BOOK.replace('\'', "''");
         let fill = format!(
             "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {count}) \
@@ -155,9 +155,8 @@ impl Chain {
         );
         let booked = self.sql("books", &in_order)?;
         ensure!(booked == format!("{count},{count}"), "booked, and of those in order: {booked}");
-        let till = peaks(samples.iter().map(|[till, _]| *till).collect());
-        let office = peaks(samples.iter().map(|[_, office]| *office).collect());
-        Ok((time, format!("sender: {till}; receiver: {office}")))
+        let (till, office): (Vec<u64>, Vec<u64>) = samples.into_iter().unzip();
+        Ok((time, format!("sender: {}; receiver: {}", peaks(&till), peaks(&office))))
     }
 
     /// The first row of a statement's result.
@@ -169,7 +168,7 @@ impl Chain {
 }
 
 /// Describes a node's anonymous memory, from samples in KiB.
-fn peaks(samples: Vec<u64>) -> String {
+fn peaks(samples: &[u64]) -> String {
     let peak = |count: usize| samples.iter().take(count).max().unwrap_or(&0) / 1024;
     let [before, quarter, half, all] =
         [1, samples.len() / 4, samples.len() / 2, samples.len()].map(peak);
