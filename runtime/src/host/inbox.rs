@@ -113,6 +113,11 @@ impl InboxTransaction {
         Ok(())
     }
 
+    /// Whether `transaction` is the one that the handler has begun in this one.
+    pub(crate) fn has_savepoint(&self, transaction: &dyn SqlTransaction) -> bool {
+        self.nested().as_ref().is_some_and(|nested| std::ptr::addr_eq(nested.as_ptr(), transaction))
+    }
+
     /// Whether another message may follow this one.
     pub(crate) fn may_be_followed(&self) -> bool {
         let usage = self.usage();

@@ -7,6 +7,7 @@ mod session;
 use std::sync::Arc;
 
 use wasmtime::component::{HasSelf, Linker, Resource};
+use wattle_contracts::call::CallError;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 use wattle_runtime_wasi::StoreData;
 
@@ -155,19 +156,26 @@ impl State {
         Ok(self.sql_call(session)?.run(statement).await)
     }
 
+    /// The context for a step of `transaction`. A reused instance may have kept one that is not in its message's inbox.
+    fn step_of(&mut self, transaction: &dyn SqlTransaction) -> Result<CallContext, CallError> {
+        let inbox = self.transactions().inbox.as_deref();
+        let is_in_inbox = inbox.is_some_and(|inbox| inbox.has_savepoint(transaction));
+        if is_in_inbox { self.outbound_in_transaction() } else { self.outbound() }
+    }
+
     async fn run_in(
         &mut self,
         transaction: &Resource<Transaction>,
         statement: SqlStatement,
     ) -> wasmtime::Result<Result<SqlReply, SqlError>> {
-        let context = self.outbound_in_transaction()?;
         let Transaction(transaction) = self.table().get(transaction)?.clone();
+        let context = self.step_of(&*transaction)?;
         Ok(noted(&context, transaction.run(&context, statement).await))
     }
 
     async fn end(&mut self, transaction: Resource<Transaction>, commit: bool) -> Outcome<()> {
-        let context = self.outbound_in_transaction()?;
         let Transaction(transaction) = self.table().delete(transaction)?;
+        let context = self.step_of(&*transaction)?;
         let ended = transaction.end(&context, commit).await;
         Ok(ended.inspect_err(|error| context.note_sql(error)).map_err(Into::into))
     }
