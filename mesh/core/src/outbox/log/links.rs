@@ -11,7 +11,7 @@ use wattle_contracts::wire::reasons::Reason;
 use super::position::Bookmarks;
 use super::store::{Progress, RowKey, State};
 use super::{Log, LogContext, LogId, LogName, LogOutput, RESULT_DELAY, tables};
-use crate::outbox::{Action, Epoch, Outbox, OutboxTime, QueueKey, Sending, SequenceMap, Settled};
+use crate::outbox::{Action, Outbox, OutboxTime, QueueKey, Sending, SequenceMap, Settled};
 
 /// Maximum total size of the bodies that stay in memory for their first delivery, in bytes.
 const MAX_CACHED: usize = 1 << 20;
@@ -276,10 +276,10 @@ impl Outbox {
         let handled = usize::try_from(reply.handled).unwrap_or(usize::MAX);
         for (index, sequence) in sending.sequences.iter().enumerate().take(handled) {
             let sent = sending.envelopes.get(index).and_then(|envelope| envelope.log.as_ref());
-            // After a restore of this node, the receiver's floor may acknowledge a copy without asking its inbox.
-            let is_restored = Epoch::of(*sequence) != Epoch::of(self.next);
-            let sent = sent.filter(|sent| sent.inbox.is_some() || !is_restored);
             let Some((log, link)) = self.detach(*sequence, group) else { continue };
+            // A node acknowledges a copy that it knows by its sequence without naming its inbox, or asking it.
+            let may_be_known = link.is_copied && !link.is_first_copy;
+            let sent = sent.filter(|sent| sent.inbox.is_some() || !may_be_known);
             let inbox = sent.map_or_else(|| log.declared_inbox(group), |sent| sent.inbox.clone());
 
             let mut handled = link.progress(State::Handled, 0, inbox.clone().unwrap_or_default());

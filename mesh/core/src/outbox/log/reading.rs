@@ -841,8 +841,10 @@ impl Outbox {
             self.logs.links.insert(sequence, link, None);
 
             for (queue, parked) in holders {
-                // It would overtake an earlier row. An inbox recognizes the message in its new place.
-                let is_ahead = self.subscriber(log, &queue).loading.has_lacked
+                // It would overtake an earlier row, or the log has missed its reply. An inbox recognizes it in its new place.
+                let held = self.queues.get(&QueueKey::own(queue.clone()));
+                let has_ended = held.is_some_and(|held| held.attempts(sequence).is_none());
+                let is_replaced = (self.subscriber(log, &queue).loading.has_lacked || has_ended)
                     && parked.is_none()
                     && log.knows_inbox(&queue)
                     && !is_carried(&queue, cx);
@@ -860,7 +862,7 @@ impl Outbox {
                     log.record(row, &queue, Some(progress));
                 }
                 // Another leader may have settled it meanwhile, or handed it over.
-                if is_ahead || row.progress.get(&queue).is_none_or(|one| !one.state.is_open()) {
+                if is_replaced || row.progress.get(&queue).is_none_or(|one| !one.state.is_open()) {
                     self.withdraw(sequence, &queue, out);
                 }
             }
