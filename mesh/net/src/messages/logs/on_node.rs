@@ -12,6 +12,9 @@ use super::{LogError, LogState, Messenger};
 /// The least pause after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
+/// Number of those pauses after which messages are delivered although their log has not been read.
+const MAX_OPENING_FAILURES: u32 = 20;
+
 /// The longest pause of idle logs.
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
@@ -26,11 +29,16 @@ impl Messenger {
         self.outbox().0.opening_node_logs()
     }
 
-    /// Reads the logs after a start, unless that fails. A message that leaves earlier can't tell whether its inbox is behind.
+    /// Reads the logs after a start, unless that keeps failing. A message that leaves earlier can't tell whether its inbox is
+    /// behind, and its result is not recorded.
     pub(in crate::messages) async fn read_node_logs(&self) {
-        while !self.opening_node_logs().is_empty()
-            && self.step_node_logs().await.is_ok_and(|pause| pause.is_zero())
-        {}
+        let mut failures = 0;
+        while failures < MAX_OPENING_FAILURES && !self.opening_node_logs().is_empty() {
+            if !self.step_node_logs().await.is_ok_and(|pause| pause.is_zero()) {
+                failures += 1;
+                tokio::time::sleep(FAILURE_PAUSE).await;
+            }
+        }
     }
 
     /// Runs the tasks of the logs for as long as the future is polled.
