@@ -74,7 +74,9 @@ async fn sqlite_leaves_the_reserve_free_and_gives_a_dropped_tables_space_back() 
         answers.push(execute(&node, statement).await);
     }
     is_done.store(true, Ordering::Relaxed);
-    assert!(answers.iter().all(|said| said.contains("half of its free space")), "{answers:?}");
+    let is_too_large =
+        |said: &String| said.contains("the statement needs more than half of the disk");
+    assert!(answers.iter().all(is_too_large), "{answers:?}");
     // The reserve is 3 MiB.
     let least = least.join().unwrap();
     assert!(least > 2 * MIB, "{least} bytes were left");
