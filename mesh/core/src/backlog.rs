@@ -35,6 +35,9 @@ const MIN_AGE: Duration = Duration::from_secs(3);
 const MIN_INTERVAL: Duration = Duration::from_secs(4);
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
 
+/// The time within which other nodes hear that a backlog has ended, if the line is good.
+pub const END_DELAY: Duration = Duration::from_secs(10);
+
 /// Maximum number of apps in an announcement. Those with gaps are kept, and then those with the most messages.
 const MAX_APPS: usize = 64;
 

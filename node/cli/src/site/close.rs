@@ -11,8 +11,11 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
     OfflineSite, RecordBody, SiteClosing, SiteHandover, SiteRecord as _,
 };
+use wattle_mesh_core::backlog;
 use wattle_mesh_core::health::list;
-use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreFate};
+use wattle_mesh_core::roster::closing::{
+    ClosingFacts, ClosingMember, ClosingRefusal, ClosingStep, StoreFate,
+};
 use wattle_node_api::{
     Client, Handover, MemberStatus, REJOIN_AFTER_REVOCATION, RosterSiteInfo, SitesReply,
 };
@@ -57,6 +60,13 @@ impl Close {
         let roster = fetch_roster(&client).await?;
         let mut survey = self.survey(&roster, self.find(&roster)?).await?;
         let id = survey.site.id.clone();
+
+        // The machines may not have announced yet that their messages have left.
+        let until = Instant::now() + backlog::END_DELAY;
+        while self.has_undelivered(&survey) && has_contact(&survey.site) && Instant::now() < until {
+            sleep(POLL_INTERVAL).await;
+            survey.machines = fetch_machines(&client, &id).await?;
+        }
 
         let mut step = self.next_step(&survey, "nothing was changed")?;
         // Finishing needs no second consent, unless it gives something up.
@@ -123,6 +133,11 @@ impl Close {
         let survey = Survey::of(&self.node, roster, site).await?;
         survey.check_moves(roster, !self.abandon_stores)?;
         Ok(survey)
+    }
+
+    fn has_undelivered(&self, survey: &Survey) -> bool {
+        let step = facts(survey).next_step(self.abandon_stores);
+        matches!(step, Err(ClosingRefusal::Undelivered { .. }))
     }
 
     /// The next step, or a refusal that states its `effect`.
