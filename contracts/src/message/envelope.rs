@@ -33,6 +33,8 @@ pub struct FromLog {
     pub retained_from: u64,
     /// Whether a receiver without an inbox can recognize the message by its id. It can't if the message is sent again on purpose.
     pub is_first: bool,
+    /// See [`Stamp::is_again`](super::Stamp::is_again). A row on a node's disk keeps its first stamp.
+    pub is_again: bool,
     /// The groups for which the message has waited before. One of them may have handled it, or those of a question.
     pub formerly: Vec<Group>,
     /// The cell in which it was published, unless that is the sender's.
@@ -112,7 +114,8 @@ mod tests {
         let envelope = Envelope { settled_from: Some(5), log: Some(log) };
         let wrapped = envelope.wrap(b"tea".to_vec());
         let (seven, eight) = ("07".repeat(32), "08".repeat(32));
-        let golden = format!("020105010103612f6202{seven}0201fb2c01{eight}0101000200000000746561");
+        let golden =
+            format!("020105010103612f6202{seven}0201fb2c01{eight}010100020000000000746561");
         assert_eq!(hex::encode(&wrapped[MAGIC.len()..]), golden);
         assert_eq!(Envelope::split(&wrapped), (envelope, &b"tea"[..]));
 

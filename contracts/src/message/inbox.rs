@@ -6,6 +6,10 @@
 //! database, and so covers the messages that a node of 0.3 records.
 //!
 //! The run that begins at -1 covers all sequences that the publisher can't send again.
+//!
+//! `wattle_inbox_groups` has each group that has recorded a message, with the groups that were declared beside it. A removed
+//! group that was never beside a present one is its former name. A sender can't always tell that, since it may have been
+//! restored, or be behind an air gap.
 
 use serde_json::json;
 
@@ -14,13 +18,15 @@ use crate::provider::{SqlStatement, SqlValue};
 
 const IS_INSTALLED: &str = "SELECT 1 FROM sqlite_schema WHERE name = 'wattle_inbox_recorded'";
 
-const INSTALL: [&str; 5] = [
+const INSTALL: [&str; 6] = [
     // The second key finds the highest floor.
     "CREATE TABLE IF NOT EXISTS wattle_inbox (stream text NOT NULL, \
      sequence integer NOT NULL, floor integer NOT NULL, PRIMARY KEY (stream, sequence), \
      UNIQUE (stream, floor, sequence)) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS wattle_inbox_position (stream text NOT NULL, \
      first integer NOT NULL, last integer NOT NULL, PRIMARY KEY (stream, first)) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS wattle_inbox_groups (name text NOT NULL, beside text NOT NULL, \
+     PRIMARY KEY (name, beside)) WITHOUT ROWID",
     "DELETE FROM wattle_inbox_position",
     "INSERT INTO wattle_inbox_position SELECT stream, -1, max(floor) - 1 FROM wattle_inbox GROUP BY stream \
      UNION ALL SELECT stream, sequence, sequence FROM wattle_inbox",
@@ -39,13 +45,23 @@ const INSTALL: [&str; 5] = [
 ];
 
 /// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message. A third value says whether the
-/// run that begins at -1 counts.
-const LOOK_UP: &str = "SELECT coalesce(group_concat(\
-       value ->> 2 \
-       AND coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 AND first = -1), -1) >= value ->> 1 \
-       OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = value ->> 0 \
-         AND first BETWEEN 0 AND value ->> 1 ORDER BY first DESC LIMIT 1), -1) >= value ->> 1, \
-       '' ORDER BY key), '') FROM json_each($1)";
+/// run that begins at -1 counts. If `$4` has the rest of a stream and a sequence, a digit follows for each former name of
+/// the group `$2`, while the groups `$3` are declared.
+const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor) AS (\
+       SELECT key, value ->> 0, value ->> 1, value ->> 2 FROM json_each($1) UNION ALL \
+       SELECT json_array_length($1), name || ($4 ->> 0), $4 ->> 1, 1 FROM wattle_inbox_groups AS former \
+       WHERE name = beside AND name <> $2 AND name NOT IN (SELECT value FROM json_each($3)) AND $4 <> 'null' \
+       AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = former.name AND beside = $2) \
+       AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = $2 AND beside = former.name)) \
+     SELECT coalesce(group_concat(trusts_floor \
+       AND coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name AND first = -1), -1) >= sequence \
+       OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name \
+         AND first BETWEEN 0 AND sequence ORDER BY first DESC LIMIT 1), -1) >= sequence, \
+       '' ORDER BY rank), '') FROM asked";
+
+/// Records the groups `$2` beside the group `$1`.
+const RECORD_GROUPS: &str =
+    "INSERT OR IGNORE INTO wattle_inbox_groups SELECT $1, value FROM json_each($2)";
 
 const RECORD: &str = "INSERT INTO wattle_inbox (stream, sequence, floor) VALUES ($1, $2, $3) \
      ON CONFLICT DO NOTHING";
@@ -84,6 +100,14 @@ pub struct InboxEntry {
     pub database: String,
     /// The message; `None` if the sender only asks for `after`.
     pub key: Option<InboxKey>,
+    /// The group, without its site. Each of its streams begins with this name.
+    pub group: String,
+    /// All groups that its app declares.
+    pub declared: Vec<String>,
+    /// Whether the message is a row that has never been handled, as far as its sender knows. The inbox then also looks for it
+    /// under the former names that it knows by itself. It can't for any other: a restore may have taken back the evidence that
+    /// two groups were declared together.
+    pub is_first_try: bool,
     /// The sequence below which the stream is settled; at most the message's.
     pub floor: i64,
     /// The sequence below which the stream is never sent again, if the inbox should note that now.
@@ -154,7 +178,14 @@ impl InboxEntry {
         let pairs: serde_json::Value = keys
             .map(|(key, trusts_floor)| json!([key.stream, key.sequence, trusts_floor]))
             .collect();
-        let parameters = vec![SqlValue::Text(pairs.to_string())];
+        let renamed = self
+            .key
+            .as_ref()
+            .filter(|_| self.is_first_try)
+            .and_then(|key| Some(json!([key.stream.strip_prefix(&self.group)?, key.sequence])));
+        let [group, declared] = self.groups();
+        let [pairs, renamed] = [pairs, renamed.into()].map(|it| SqlValue::Text(it.to_string()));
+        let parameters = vec![pairs, group, declared, renamed];
         SqlStatement { text: LOOK_UP.into(), parameters, returns_rows: true }
     }
 
@@ -191,6 +222,7 @@ impl InboxEntry {
         let mut all = Vec::new();
         if let Some(key) = key {
             all.push(key.statement(RECORD, &[key.sequence, self.floor]));
+            all.push(SqlStatement::change(RECORD_GROUPS, self.groups().into()));
             all.extend(self.forget_below.into_iter().flat_map(|below| key.forget(below)));
         }
         if let Some(bookmark @ InboxKey { sequence, .. }) = &self.bookmark {
@@ -200,6 +232,10 @@ impl InboxEntry {
             }
         }
         all
+    }
+
+    fn groups(&self) -> [SqlValue; 2] {
+        [self.group.clone(), json!(self.declared).to_string()].map(SqlValue::Text)
     }
 }
 

@@ -15,6 +15,9 @@ pub(super) const ENVELOPE: u8 = 2;
 /// Only messages for one site have a deadline, and those need 0.4 on all nodes.
 const WITH_DEADLINE: u8 = 3;
 
+/// The bit of a floor that carries [`Stamp::is_again`]. No sequence has it, and a node of 0.3 ignores a floor above the sequence.
+const AGAIN: u64 = 1 << 63;
+
 /// The beginning of the publisher of a row on a node's disk. That of a database's row is a hash, so no app can choose it.
 const ON_NODE: &[u8] = b"node log";
 
@@ -27,6 +30,8 @@ pub struct Stamp {
     pub floor: u64,
     /// The time after which no handler gets it.
     pub deadline: Option<UnixMillis>,
+    /// Whether it may be sent again on purpose: to an inbox that has lost it, or for an operator.
+    pub is_again: bool,
 }
 
 impl Stamp {
@@ -45,7 +50,8 @@ impl Stamp {
 
     /// Puts the stamp in front of `body`.
     pub fn wrap(&self, body: &[u8]) -> Vec<u8> {
-        let (sequence, floor) = (self.id.sequence.to_be_bytes(), self.floor.to_be_bytes());
+        let floor = if self.is_again { self.floor | AGAIN } else { self.floor };
+        let (sequence, floor) = (self.id.sequence.to_be_bytes(), floor.to_be_bytes());
         let head = match self.deadline {
             Some(deadline) => [&[WITH_DEADLINE], &deadline.0.to_be_bytes()[..]].concat(),
             None => vec![STAMPED],
@@ -79,7 +85,8 @@ impl Stamp {
         let (floor, rest) = rest.split_first_chunk()?;
         let (publisher, sequence) = (NodeId::from_bytes(*publisher), u64::from_be_bytes(*sequence));
         let id = MessageId { publisher, sequence };
-        Some((Some(Self { id, floor: u64::from_be_bytes(*floor), deadline }), rest))
+        let floor = u64::from_be_bytes(*floor);
+        Some((Some(Self { id, floor: floor & !AGAIN, deadline, is_again: floor >= AGAIN }), rest))
     }
 }
 
@@ -90,7 +97,7 @@ mod tests {
     #[test]
     fn a_stamp_arrives_with_its_body_and_cannot_be_forged() {
         let id = MessageId { publisher: NodeId::from_bytes([7; 32]), sequence: 300 };
-        let stamp = Stamp { id, floor: 2, deadline: None };
+        let stamp = Stamp { id, floor: 2, deadline: None, is_again: false };
         let stamped = stamp.wrap(b"tea");
         let golden = format!(
             "f79c1ea403d86b52e1903fbc470a85ce01{}000000000000012c0000000000000002746561",
@@ -99,7 +106,8 @@ mod tests {
         assert_eq!(hex::encode(&stamped), golden);
         for length in 0..=stamped.len() {
             let body = &stamped[..length];
-            for stamp in [stamp, Stamp { deadline: Some(UnixMillis(9)), ..stamp }] {
+            let late = Stamp { deadline: Some(UnixMillis(9)), ..stamp };
+            for stamp in [stamp, late, Stamp { is_again: true, ..stamp }] {
                 assert_eq!(Stamp::split(&stamp.wrap(body)), (Some(stamp), body));
             }
             assert_eq!(Stamp::split(&Stamp::escape(body.to_vec())), (None, body));

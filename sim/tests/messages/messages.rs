@@ -53,10 +53,14 @@ pub(crate) struct Fate {
     pub(crate) was_replayed: bool,
     /// Whether the reader's subscription has changed since its commit.
     pub(crate) was_resubscribed: bool,
+    /// Whether the reader's group was renamed since its commit.
+    pub(crate) was_renamed: bool,
     /// Whether it has arrived without the log's envelope, as between nodes of 0.3.
     pub(crate) came_bare: bool,
     /// Whether that was a copy from an earlier run of a log.
     pub(crate) came_as_leftover: bool,
+    /// Whether it has arrived at a node of 0.3.
+    pub(crate) came_to_older: bool,
     /// Whether it was handled after `keep`. It may have expired before, on a node that crashed before it wrote that.
     pub(crate) was_overdue: bool,
     /// The group that has last handled it.

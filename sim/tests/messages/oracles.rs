@@ -63,9 +63,11 @@ impl Message {
     fn may_repeat(&self, reader: Reader, group: &Group) -> bool {
         let fate = &self.fates[reader as usize];
         if reader.inbox().is_some() {
-            // An inbox knows a message by its group. Only an envelope names the former one.
+            // An inbox of 0.3 knows a message only by its group. A restored log or a former leader may use another name.
             let is_renamed = fate.handled_by.as_ref() != Some(group);
-            return is_renamed && (fate.is_forgotten || fate.came_bare);
+            return is_renamed
+                && fate.came_to_older
+                && (fate.is_forgotten || fate.came_as_leftover);
         }
         // Without an inbox, a node knows a message by its id only if that is neither a copy nor sent again on purpose.
         let is_sent_again = fate.was_replayed || fate.was_parked || self.was_unclaimed;
@@ -73,19 +75,17 @@ impl Message {
     }
 
     /// Whether later messages of its subject may overtake it at `reader`.
-    fn may_be_late(&self, reader: Reader, was_renamed: bool) -> bool {
+    fn may_be_late(&self, reader: Reader) -> bool {
         let fate = &self.fates[reader as usize];
         let was_set_aside =
             fate.was_parked || fate.has_expired || fate.was_overdue || fate.may_be_dropped;
-        // Each group catches up by itself.
-        let is_caught_up_apart = fate.was_taken_back && was_renamed;
         !fate.is_due
             || was_set_aside
             || fate.was_replayed
             || fate.may_have_heir
-            || is_caught_up_apart
             || fate.was_in_gap
             || (self.lacks_row && fate.was_resubscribed)
+            || (fate.was_renamed && self.has_met_older)
             || (self.was_unclaimed && self.has_met_older)
     }
 }
@@ -230,8 +230,9 @@ impl Run {
         let is_unasked = self.plan.takes[reader as usize] == Takes::Removed;
         // An inbox can be checked for a message without an envelope only while the log retains that.
         let is_unchecked = fate.came_bare && (message.is_pruned || message.lacks_row);
-        // As in 0.3, a node takes a copy from a backup for handled if it was taken out of its queue after that backup.
+        // A node of 0.3 takes a copy from a backup for handled if it was taken out of its queue after that backup.
         let is_below_floor = message.is_from_backup
+            && message.has_met_older
             && (reader.inbox().is_none() || message.lacks_row)
             && (fate.was_parked || fate.was_resubscribed);
         fate.is_open()
@@ -298,7 +299,6 @@ impl Run {
 
     fn check_order(&mut self) {
         for reader in Reader::ALL {
-            let was_renamed = reader == Reader::Office && self.plan.was_renamed;
             let mut seen = BTreeSet::new();
             let mut last = BTreeMap::new();
             for number in self.receiver.booked(reader).into_iter().filter(|it| seen.insert(*it)) {
@@ -319,7 +319,7 @@ impl Run {
                 if !fate.came_bare {
                     *of_checked = number.max(*of_checked);
                 }
-                if number < highest && !message.may_be_late(reader, was_renamed) {
+                if number < highest && !message.may_be_late(reader) {
                     let what = format!("{reader:?} books {number} after {highest}: {message:?}");
                     return self.ensure(false, Oracle::Order, || what);
                 }

@@ -185,7 +185,9 @@ impl Run {
         let entry = inbox_entry(&self.declared.desired, component, arrival, self.wall())?;
         let number = str::from_utf8(body).unwrap().parse::<usize>().ok();
         if let Some(number) = number {
-            self.messages[number].fates[reader as usize].came_bare |= arrival.log.is_none();
+            let fate = &mut self.messages[number].fates[reader as usize];
+            fate.came_bare |= arrival.log.is_none();
+            fate.came_to_older |= self.older == Some(OlderNode::Receiver);
         }
 
         self.receiver.databases[reader as usize].execute("BEGIN");

@@ -246,7 +246,9 @@ impl Run {
         } else {
             vec![self.plan.group(Reader::Office)]
         };
-        let knows_names = names.iter().all(|name| self.log_has_seen(name));
+        // A row whose recipients were not stored goes to the present name, and only an inbox of 0.4 knows the others.
+        let knows_names = names.iter().all(|name| self.log_has_seen(name))
+            && self.older != Some(OlderNode::Receiver);
         for message in self.messages.iter_mut().filter(|message| !message.is_pruned) {
             let fate = &mut message.fates[Reader::Office as usize];
             let may_come_again = fate.state.is_none() || fate.is_open() || fate.was_taken_back;
@@ -275,6 +277,7 @@ impl Run {
         }
         self.plan.is_renamed ^= true;
         self.plan.was_renamed = true;
+        self.fates(Reader::Office).for_each(|fate| fate.was_renamed = true);
         self.subscribe(Reader::Office, Takes::All);
         // Beside other subscribers, a new name that arrives together with a typo looks like a removal.
         self.order(&Order::Record);

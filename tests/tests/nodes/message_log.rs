@@ -317,6 +317,52 @@ async fn messages_wait_for_a_subscription_and_follow_a_renamed_group() {
     prints(&node, &["outbox"], "unsubscribed", false).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn books_restored_to_before_a_rename_catch_up_in_order() {
+    let mesh = TestMesh::new().await;
+    let node = alone(&mesh, mesh.node("shop"), ManifestText::new(MANIFEST)).await;
+    let backup = sell_around_a_backup(&mesh, [&node, &node], &["b", "c"]).await;
+    let renamed = ManifestText::new(MANIFEST).with("group = \"books\"", "group = \"ledger\"");
+    node.apply(&renamed.write(&mesh, "chain.toml").await).await.ok();
+    sell(&node, &["d", "e"]).await;
+    becomes(&node, BOOKS, BOOKED, "a b c d e").await;
+
+    node.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
+    sell(&node, &["f"]).await;
+    becomes(&node, BOOKS, BOOKED, "a b c d e f").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shop_restored_to_before_two_renames_books_nothing_twice() {
+    let mesh = TestMesh::new().await;
+    let named = |group: &str, subject: &str| {
+        let subscription = SUBSCRIPTION.replace("sales.>", subject);
+        let text = ManifestText::new(MANIFEST).with(SUBSCRIPTION, &subscription);
+        text.with("group = \"books\"", &format!("group = \"{group}\""))
+    };
+    let node = alone(&mesh, mesh.node("shop"), named("books", "sales.>")).await;
+    let apply =
+        async |text: ManifestText| node.apply(&text.write(&mesh, "chain.toml").await).await.ok();
+    sell(&node, &["a"]).await;
+    becomes(&node, BOOKS, BOOKED, "a").await;
+    all_handled(&node).await;
+
+    // The backup has `b` waiting, and has never heard of the group that books it.
+    apply(named("books", "sale.>")).await;
+    sell(&node, &["b"]).await;
+    waiting(&node, |all| all.len() == 1).await;
+    let backup = mesh.folder().join("shop.backup").to_str().unwrap().to_owned();
+    node.verb(["store", "backup", "chain/shop", &backup]).await.ok();
+    apply(named("ledger", "sales.>")).await;
+    becomes(&node, BOOKS, BOOKED, "a b").await;
+    apply(named("accounts", "sales.>")).await;
+
+    node.verb(["store", "restore", &backup, "chain/shop", "--replace"]).await.ok();
+    sell(&node, &["c"]).await;
+    all_handled(&node).await;
+    becomes(&node, BOOKS, BOOKED, "a b c").await;
+}
+
 #[tokio::test]
 async fn a_move_hands_over_what_the_other_group_takes_and_names_the_rest() {
     let mesh = TestMesh::new().await;

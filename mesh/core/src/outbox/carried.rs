@@ -345,6 +345,7 @@ impl Outbox {
             if let Action::Deliver(sending) = action
                 && !sending.envelopes.is_empty()
             {
+                self.spare_unhandled(sending);
                 let from_logs = self.log_envelopes(sending);
                 sending
                     .envelopes

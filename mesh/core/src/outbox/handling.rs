@@ -207,7 +207,8 @@ impl Handling {
         body.drain(..body.len() - published.len());
 
         let is_row = stamp.is_some();
-        let stamp = stamp.unwrap_or(Stamp { id, floor: self.floor, deadline: None });
+        let stamp =
+            stamp.unwrap_or(Stamp { id, floor: self.floor, deadline: None, is_again: false });
         (Arrival { group: self.group.clone(), stamp, is_row, log }, body)
     }
 

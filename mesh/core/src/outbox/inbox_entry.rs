@@ -23,7 +23,7 @@ pub fn inbox_entry(
     arrival: &Arrival,
     now: UnixMillis,
 ) -> Result<Option<InboxEntry>, CallError> {
-    let Arrival { group, stamp: Stamp { id, floor, deadline }, is_row, log } = arrival;
+    let Arrival { group, stamp: Stamp { id, floor, deadline, is_again }, is_row, log } = arrival;
     let inbox = inbox_of(desired, component, group);
     let name = inbox.as_ref().map(inbox_name);
     if log.as_ref().is_some_and(|log| log.inbox != name) {
@@ -59,9 +59,15 @@ pub fn inbox_entry(
     let named = if asked.is_some() { after.as_slice() } else { std::slice::from_ref(id) };
     let formerly = log.iter().flat_map(|log| &log.formerly);
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
+    let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
+    let declared =
+        subscriptions.map(|it| Group::new(group.app.clone(), it.group.clone()).to_string());
     Ok(Some(InboxEntry {
         database: link.name.to_string(),
         key: asked.is_none().then(|| key(group, *id)),
+        group: group.declared().to_string(),
+        declared: declared.collect(),
+        is_first_try: *is_row && !is_again && log.as_ref().is_none_or(|log| !log.is_again),
         floor: as_floor(*floor),
         forget_below: never_again.map(as_floor).filter(|below| *below > 0),
         after: after.iter().map(|earlier| key(asked.unwrap_or(group), *earlier)).collect(),

@@ -24,6 +24,7 @@ mod carried;
 mod catch_up;
 mod declared;
 mod entries;
+mod floor;
 mod history;
 mod jobs;
 mod links;
@@ -235,7 +236,7 @@ struct Log {
     reviewed: Option<Time>,
     /// The time at which the last pruning has ended.
     pruned_at: Option<Time>,
-    /// Whether the unclaimed messages wait for the upgrade of older nodes.
+    /// Whether unclaimed messages, or those of a former group, wait for the upgrade of older nodes.
     awaits_upgrade: bool,
     /// The time for two trips to its furthest subscriber across an air gap.
     two_trips: Duration,
@@ -568,10 +569,12 @@ impl Outbox {
         log.follow_subscriptions(cx);
         log.inboxes.update(cx);
         self.review_loading(log, cx, out);
+        log.follow_formers();
         log.review_probes(cx);
         log.review_trips(cx);
         if log.awaits_upgrade && cx.routes.all_read_envelopes() {
             log.awaits_upgrade = false;
+            log.reading.read_again_after(0);
             log.plan_reclaim();
         }
     }
@@ -763,6 +766,7 @@ impl Log {
             self.write_within(RESULT_DELAY);
             self.reading.read_again_after(0);
             self.plan_reclaim();
+            self.follow_formers();
         }
         is_changed
     }

@@ -57,10 +57,13 @@ pub(super) struct CatchUp {
     candidates: Vec<(RowKey, Progress)>,
     /// The bookmark that the inbox records first. It vouches for all that the inbox is then found to have.
     bookmark: Option<MessageId>,
+    /// The queues of former groups whose heads are yet to be checked. The last one is asked first.
+    formers: Vec<Group>,
     /// Whether it, or one that was abandoned, has found messages to send again.
     has_found: bool,
     can_ask: bool,
     is_asking: bool,
+    is_asking_former: bool,
     has_asked_for_marks: bool,
 }
 
@@ -139,9 +142,11 @@ impl CatchUp {
             unseen: heads.into_iter().filter(|head| !is_bookmark(head)).collect(),
             candidates: Vec::new(),
             bookmark: None,
+            formers: Vec::new(),
             has_found: false,
             can_ask: true,
             is_asking: false,
+            is_asking_former: false,
             has_asked_for_marks: false,
         }
     }
@@ -178,7 +183,7 @@ impl CatchUp {
     /// node can be asked.
     pub(super) fn asks(
         &mut self,
-        log: &Log,
+        log: &mut Log,
         walked: bool,
         bookmarks: &mut Bookmarks,
         cx: LogContext<'_>,
@@ -191,7 +196,17 @@ impl CatchUp {
         let least = if walked { 1 } else { QUESTION_SIZE };
         let about = if self.can_ask && self.bookmark.is_none() {
             self.bookmark = Some(bookmarks.next(&self.queue)?);
+            self.formers =
+                log.subscribers.get(&self.queue)?.position.formers().iter().cloned().collect();
+            // The messages of those groups may have come to this queue behind newer ones.
+            self.has_found |= !self.formers.is_empty();
             FromLog { bookmark: self.bookmark, ..FromLog::default() }
+        } else if let Some(former) = self.formers.last() {
+            // The answer to an earlier probe may be older than the bookmark.
+            log.subscribers.get(former).filter(|one| !one.probe.is_busy)?;
+            out.actions.push(log.probe(former, cx)?);
+            (self.is_asking, self.is_asking_former) = (true, true);
+            return Some(true);
         } else if self.candidates.len() >= least {
             let after = self.candidates.iter().map(|(key, _)| key.id()).collect();
             FromLog { after, ..FromLog::default() }
@@ -221,6 +236,24 @@ impl Log {
         subscriber.has_new_position = true;
         // The inbox may be that of a former group.
         self.needs_review = true;
+        self.follow_formers();
+    }
+
+    /// Tells each position of the groups that no longer subscribe, and have had the same inbox.
+    pub(super) fn follow_formers(&mut self) {
+        let is_former = |queue: &Group| !self.history.is_current(&queue.declared());
+        let with_heads =
+            self.subscribers.iter().filter(|(_, one)| !one.position.heads().is_empty());
+        let formers = with_heads.filter(|(queue, _)| is_former(queue));
+        let formers: Vec<_> =
+            formers.map(|(queue, one)| (queue.clone(), one.position.inbox.clone())).collect();
+
+        for (queue, one) in &mut self.subscribers {
+            let own = formers.iter().filter(|(_, inbox)| *inbox == one.position.inbox);
+            let own = own.filter(|_| self.history.is_current(&queue.declared()));
+            let own = own.map(|(former, _)| former.clone()).collect();
+            one.has_new_position |= one.position.follow_formers(own);
+        }
     }
 
     /// Plans a probe for each queue whose subscriber or inbox may have been restored.
@@ -277,6 +310,33 @@ impl Log {
         question(self.id, self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
     }
 
+    /// Asks for the heads of `queue`, if it has any and a node can be asked.
+    fn probe(&mut self, queue: &Group, cx: LogContext<'_>) -> Option<Action> {
+        let heads = self.subscribers.get(queue)?.position.heads();
+        let about = FromLog { after: heads.iter().copied().collect(), ..FromLog::default() };
+        let question = self.question(queue, about, cx).filter(|_| !heads.is_empty());
+        let probe = &mut self.subscribers.get_mut(queue)?.probe;
+        probe.is_wanted = false;
+        probe.is_busy = question.is_some();
+        probe.due = Some(cx.now.plus(PROBE_INTERVAL));
+        question
+    }
+
+    /// Continues a catch-up that has asked for the heads of `former`. Unless the inbox `has_all`, it begins `again` later.
+    fn checked_former(&mut self, former: &Group, has_all: bool, again: Time) {
+        let Some(Purpose::CatchUp(catch_up)) = self.jobs.front_mut().map(|job| &mut job.purpose)
+        else {
+            return;
+        };
+        if catch_up.is_asking_former && catch_up.formers.pop_if(|it| it == former).is_some() {
+            (catch_up.is_asking, catch_up.is_asking_former) = (false, false);
+            if !has_all {
+                let queue = catch_up.queue.clone();
+                self.abandon_catch_up(&queue, again);
+            }
+        }
+    }
+
     /// Gives up the catch-up of `queue`. Its heads are unchanged, so a later probe begins another.
     pub(super) fn abandon_catch_up(&mut self, queue: &Group, again: Time) {
         let is_own =
@@ -301,14 +361,7 @@ impl Outbox {
             .iter()
             .filter(|(_, one)| one.probe.due().is_some_and(|at| at <= cx.now));
         for queue in due.map(|(queue, _)| queue.clone()).collect::<Vec<_>>() {
-            let heads = log.subscribers.get(&queue).map_or(&[][..], |one| one.position.heads());
-            let about = FromLog { after: heads.iter().copied().collect(), ..FromLog::default() };
-            let question = log.question(&queue, about, cx).filter(|_| !heads.is_empty());
-            let Some(subscriber) = log.subscribers.get_mut(&queue) else { continue };
-            subscriber.probe.is_wanted = false;
-            subscriber.probe.is_busy = question.is_some();
-            subscriber.probe.due = Some(cx.now.plus(PROBE_INTERVAL));
-            out.actions.extend(question);
+            out.actions.extend(log.probe(&queue, cx));
         }
     }
 
@@ -331,6 +384,8 @@ impl Outbox {
             }
             _ => None,
         };
+        let has_all = answers.as_ref().is_some_and(|all| all.iter().all(|(_, has)| *has));
+        log.checked_former(queue, has_all, now.plus(MIN_PROBE_DELAY));
         let Some(subscriber) = log.subscribers.get_mut(queue) else { return };
         let Some(answers) = answers else {
             subscriber.probe.failures = subscriber.probe.failures.saturating_add(1);

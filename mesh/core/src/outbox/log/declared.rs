@@ -16,6 +16,10 @@ use super::{Log, LogContext, versions};
 pub(super) struct DeclaredInboxes(BTreeMap<Group, ComponentId>);
 
 impl DeclaredInboxes {
+    pub(super) fn has(&self, queue: &Group) -> bool {
+        self.0.contains_key(&queue.declared())
+    }
+
     pub(super) fn update(&mut self, cx: LogContext<'_>) {
         for app in cx.desired.apps() {
             for name in app.subscriptions.iter().map(|subscription| &subscription.group) {

@@ -102,6 +102,11 @@ impl History {
         current.filter(|entry| entry.pattern.matches(subject)).map(|entry| &entry.group).collect()
     }
 
+    /// Whether `group` takes any subject.
+    pub(super) fn is_current(&self, group: &Group) -> bool {
+        self.entries.iter().any(|entry| entry.until.is_none() && entry.group == *group)
+    }
+
     /// The groups that have never subscribed beside `group`, such as its other names.
     pub(super) fn never_beside(&self, group: &Group) -> BTreeSet<&Group> {
         let own = || self.entries.iter().filter(|entry| entry.group == *group);

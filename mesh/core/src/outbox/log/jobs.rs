@@ -179,13 +179,18 @@ impl Log {
     /// Lets `row` wait for `queues`, and returns the number of those that it did not wait for.
     fn send_again(&mut self, row: &mut Row, mut queues: Vec<Group>, cx: LogContext<'_>) -> usize {
         queues.retain(|queue| row.progress.get(queue).is_none_or(|one| !one.state.is_open()));
-        for queue in &queues {
-            self.record(row, queue, Some(self.progress(State::Again, row, cx)));
-        }
         let unclaimed = row.progress.iter().find(|(_, one)| one.state == State::Unclaimed);
-        if let Some(queue) =
-            unclaimed.map(|(queue, _)| queue.clone()).filter(|_| !queues.is_empty())
-        {
+        let unclaimed = unclaimed.map(|(queue, _)| queue.clone());
+        for queue in &queues {
+            // Like any message from another queue, an unclaimed one names that.
+            let note = unclaimed.iter().map(ToString::to_string).collect();
+            self.record(
+                row,
+                queue,
+                Some(Progress { note, ..self.progress(State::Again, row, cx) }),
+            );
+        }
+        if let Some(queue) = unclaimed.filter(|_| !queues.is_empty()) {
             self.record(row, &queue, None);
         }
         queues.len()

@@ -25,6 +25,8 @@ pub(super) struct Links {
     /// By the outbox's sequence.
     links: SequenceMap<Link>,
     by_row: BTreeSet<(LogId, i64, u64)>,
+    /// The rows on the node that have another sequence than the one that they were published with: first that, then theirs.
+    pub(super) displaced: BTreeSet<(u64, u64)>,
     /// The queues that are settling a message, and whose logs need not hear of that.
     detached: BTreeSet<(u64, Group)>,
     bodies: BTreeMap<u64, Vec<u8>>,
@@ -40,10 +42,14 @@ pub(super) struct Link {
     pub(super) floor: u64,
     pub(super) since: u64,
     pub(super) seen: UnixMillis,
+    /// Whether its log is on the node.
+    pub(super) is_on_node: bool,
     /// Whether the message is also on the node's disk.
     pub(super) is_copied: bool,
     /// See [`FromLog::is_first`].
     pub(super) is_first: bool,
+    /// See [`Stamp::is_again`].
+    pub(super) is_again: bool,
     /// Whether only this run of this node can have sent it, and no bundle has carried it.
     pub(super) is_unsent: bool,
     /// Whether this run has sent it.
@@ -96,8 +102,10 @@ impl Link {
             floor,
             since,
             seen,
+            is_on_node: true,
             is_copied: true,
             is_first: false,
+            is_again: false,
             is_unsent: true,
             was_sent: false,
             is_first_copy: true,
@@ -107,7 +115,7 @@ impl Link {
 
     pub(super) fn stamp(&self) -> Stamp {
         let deadline = self.details.as_ref().and_then(|details| details.deadline);
-        Stamp { id: self.key.id(), floor: self.floor, deadline }
+        Stamp { id: self.key.id(), floor: self.floor, deadline, is_again: self.is_again }
     }
 
     fn formerly(&self) -> &[Group] {
@@ -133,6 +141,9 @@ impl Links {
 
     pub(super) fn insert(&mut self, sequence: u64, link: Link, body: Option<&Vec<u8>>) {
         self.by_row.insert((link.log, link.key.position, sequence));
+        if link.is_on_node && link.key.sequence != sequence {
+            self.displaced.insert((link.key.sequence, sequence));
+        }
         self.links.insert(sequence, link);
         if let Some(body) = body.filter(|body| self.cached + body.len() <= MAX_CACHED) {
             self.cached += body.len() + CACHE_OVERHEAD;
@@ -149,6 +160,7 @@ impl Links {
     fn remove(&mut self, sequence: u64) -> Option<Link> {
         let link = self.links.remove(sequence)?;
         self.by_row.remove(&(link.log, link.key.position, sequence));
+        self.displaced.remove(&(link.key.sequence, sequence));
         self.take_body(sequence);
         Some(link)
     }
@@ -258,6 +270,7 @@ impl Outbox {
                 question: None,
                 retained_from: log.usage.lowest.get(&link.key.id().publisher).copied().unwrap_or(0),
                 is_first: link.is_first,
+                is_again: link.is_again,
                 formerly: link.formerly().to_vec(),
                 site: link.details.as_ref().and_then(|details| details.site.clone()),
                 bookmark,

@@ -149,6 +149,14 @@ impl Log {
             && !self.jobs.iter().any(|job| matches!(job.purpose, Purpose::Reclaim))
     }
 
+    /// Whether an older row may be in no queue, as while an order moves it, or while it is skipped.
+    pub(super) fn has_unplaced_rows(&self) -> bool {
+        !self.is_calm()
+            || self.jobs.iter().any(|job| matches!(job.purpose, Purpose::Order(..)))
+            || !self.reading.all_skipped.is_empty()
+            || self.subscribers.values().any(|one| one.loading.lacks_rows())
+    }
+
     /// The key of the message `sequence`. The node's sequences never repeat, so one writer serves for all its runs.
     fn key_of(&mut self, sequence: u64, routes: &dyn Routes) -> RowKey {
         let new = || {
@@ -387,7 +395,7 @@ impl Outbox {
         let relayed = Some(key.id());
         let accepted = Accepted {
             sequence: key.sequence,
-            body: Stamp { id: key.id(), floor, deadline: None }.wrap(&body),
+            body: Stamp { id: key.id(), floor, deadline: None, is_again: false }.wrap(&body),
             through: from.through.clone().map(|through| PublishedThrough { relayed, ..through }),
             groups: if is_steady { groups.clone() } else { BTreeSet::new() },
             row: entries::new_row(&log.name.store, &key, Published::of(from, subject), body.len()),
@@ -412,11 +420,7 @@ impl Outbox {
     /// A sequence that no unhandled row is below. `None` if there is no such row.
     fn lowest_unhandled(&self, log: &Log) -> Option<u64> {
         let node = log.on_node.as_ref()?;
-        // A row is in no queue while an order moves it, or while it is skipped.
-        let is_moving = log.jobs.iter().any(|job| matches!(job.purpose, Purpose::Order(..)));
-        let lacks_rows = !log.reading.all_skipped.is_empty()
-            || log.subscribers.values().any(|one| one.loading.lacks_rows());
-        if !log.is_calm() || is_moving || lacks_rows {
+        if log.has_unplaced_rows() {
             return Some(0);
         }
         let unread = node.unread.first_after(log.reading.cursor);

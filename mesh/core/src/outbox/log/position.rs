@@ -10,8 +10,11 @@
 //!
 //! A message without an envelope vouches for nothing. Its head is a bookmark that no inbox has, so that the first delivery or
 //! probe with an envelope begins a catch-up.
+//!
+//! The heads of a renamed group also vouch for those of its former names, whose messages must come first. So a rename adds
+//! such a bookmark too, and each catch-up checks the former heads after it has recorded its own bookmark.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Digest, NodeId};
@@ -52,6 +55,9 @@ pub(super) struct Position {
     pub(super) lost: Vec<LostMessages>,
     /// Number of unclaimed messages that have given way.
     pub(super) given_up: u64,
+    /// The queues of former groups whose heads its own vouch for.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    formers: BTreeSet<Group>,
 }
 
 /// Deleted messages that were acknowledged one after another. An inbox that has the last has them all.
@@ -136,6 +142,19 @@ impl Position {
         let after = self.heads.iter().copied().filter(|head| head.publisher == publisher).collect();
         let replacing = FromLog { inbox: self.inbox.clone(), after, ..FromLog::default() };
         self.acknowledged(MessageId { publisher, sequence: self.rank }, &replacing)
+    }
+
+    /// Records the queues of the former groups of its inbox, and returns whether they have changed. A new one is yet to be
+    /// checked.
+    pub(super) fn follow_formers(&mut self, formers: BTreeSet<Group>) -> bool {
+        if !formers.is_subset(&self.formers) {
+            self.acknowledged_unchecked(self.inbox.clone().as_deref());
+        }
+        std::mem::replace(&mut self.formers, formers) != self.formers
+    }
+
+    pub(super) fn formers(&self) -> &BTreeSet<Group> {
+        &self.formers
     }
 
     /// The rank of a message that has waited `since`, and is acknowledged now. Ranks have the order in which the inbox has

@@ -2,6 +2,8 @@
 
 mod single;
 
+use std::collections::BTreeMap;
+
 use wattle_contracts::id::Subject;
 use wattle_contracts::message::Group;
 
@@ -113,6 +115,17 @@ impl Queue {
     /// The messages that are parked on disk.
     pub(in crate::outbox) fn set_aside(&self) -> impl Iterator<Item = u64> {
         self.parked.keys().chain(self.leaving.keys()).copied()
+    }
+
+    /// The last message before `sequence` that waits or is parked.
+    pub(in crate::outbox) fn unhandled_before(&self, sequence: u64) -> Option<u64> {
+        let last = |all: &BTreeMap<u64, Parked>| all.range(..sequence).next_back().map(|it| *it.0);
+        self.entries.key_before(sequence).max(last(&self.parked)).max(last(&self.leaving))
+    }
+
+    /// The first of [`Queue::set_aside`].
+    pub(in crate::outbox) fn first_set_aside(&self) -> Option<u64> {
+        self.parked.keys().take(1).chain(self.leaving.keys().take(1)).copied().min()
     }
 
     /// Takes all parked messages, each of which is later reported to [`Queue::left`]. Until then,

@@ -414,7 +414,7 @@ fn a_row_that_its_publisher_has_given_up_is_not_overtaken_by_a_later_floor() {
         let mut batch = publisher.pack(&[], Some(Duration::ZERO)).remove(0);
         let id = MessageId { publisher: PUBLISHER, sequence: number.into() };
         batch.messages[0].body =
-            Stamp { id, floor: id.sequence, deadline: None }.wrap(b"row").into();
+            Stamp { id, floor: id.sequence, deadline: None, is_again: false }.wrap(b"row").into();
         site.take(&[batch]);
         Stamp::split(&site.last_body).0.unwrap().floor
     };

@@ -6,7 +6,7 @@ use wattle_contracts::id::{CellName, ComponentId, Subject};
 use wattle_contracts::message::{Group, Stamp};
 
 use super::ALL;
-use super::routing::Checked;
+use super::routing::{Checked, formerly};
 use crate::outbox::carried::is_parked_across_gap;
 use crate::outbox::copies::partial_id;
 use crate::outbox::log::links::{Link, LinkDetails};
@@ -39,6 +39,7 @@ pub(super) struct Kind {
     /// Whether the copy lacks a queue that needs the row.
     is_partial: bool,
     is_first: bool,
+    is_again: bool,
     formerly: Vec<Group>,
     since: u64,
 }
@@ -110,6 +111,7 @@ impl Outbox {
                 is_copied,
                 is_partial: false,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
+                is_again: is_again(progress),
                 formerly: if is_unsent {
                     Vec::new()
                 } else {
@@ -349,6 +351,11 @@ pub(super) fn is_parked_here(progress: &Progress) -> bool {
     progress.state == State::Parked && !is_parked_across_gap(&progress.note)
 }
 
+/// See [`Stamp::is_again`]. A message from another group has never been sent to this one.
+fn is_again(progress: &Progress) -> bool {
+    progress.state != State::Waiting && formerly(progress).is_empty()
+}
+
 /// Whether a node of 0.3 or a bundle may be involved in the messages of `queue`.
 fn needs_copies(queue: &Group, cx: LogContext<'_>) -> bool {
     (!lacks_subscription(queue) && !cx.routes.all_read_envelopes()) || is_carried(queue, cx)
@@ -384,8 +391,10 @@ fn link_of(
         floor,
         since: progress.since,
         seen: progress.seen,
+        is_on_node: log.is_on_node(),
         is_copied: false,
         is_first: false,
+        is_again: is_again(progress),
         is_unsent: false,
         was_sent: false,
         is_first_copy: false,

@@ -177,7 +177,7 @@ impl Log {
 }
 
 /// The groups for which a message has waited before.
-fn formerly(progress: &Progress) -> Vec<Group> {
+pub(super) fn formerly(progress: &Progress) -> Vec<Group> {
     let names = progress.note.split(' ').filter(|_| progress.state != State::Parked);
     names.filter_map(|name| name.parse().ok()).collect()
 }
@@ -280,7 +280,14 @@ impl Outbox {
                     |later: &&Group| log.history.replaces(&later.declared(), former, subject);
                 let newcomers: Vec<&Group>;
                 (to, newcomers) = recipients.iter().filter(succeeds).partition(replaces);
-                log.share(row, &queue, &newcomers, cx);
+                // An inbox of 0.3 would book a message again that it has recorded under the former name.
+                let may_repeat = |later: &&Group| later.app == group.app && log.inboxes.has(later);
+                if !cx.routes.all_read_envelopes() && to.iter().chain(&newcomers).any(may_repeat) {
+                    log.awaits_upgrade = true;
+                    to.clear();
+                } else {
+                    log.share(row, &queue, &newcomers, cx);
+                }
             } else if !lacks_subscription(&queue) {
                 // Its nodes still run a version that subscribes.
                 continue;
@@ -300,6 +307,10 @@ impl Outbox {
                 let parked = row.progress.get(&queue).filter(|it| is_parked_here(it)).cloned();
                 to.retain(|heir| !row.progress.contains_key(heir));
                 log.hand_over(row, &queue, &to, cx);
+                // It may be counted among the rows that its former queue has left out.
+                if row.key.position <= log.reading.counted {
+                    log.reading.read_again_after(0);
+                }
                 // Only an operator retries it.
                 for heir in to.into_iter().filter(|_| parked.is_some()) {
                     log.record(row, heir, parked.clone());
