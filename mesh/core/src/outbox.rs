@@ -89,10 +89,10 @@ pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::log::Logs;
 pub use self::log::{
     Accepted, Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogEntries, LogId,
-    LogName, LogOutput, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply, NodeTask,
-    NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements, Ticket,
-    create_log_tables, has_row, is_log_holding, log_stores, logged_providers, outcome_query,
-    read_outcome,
+    LogName, LogOutput, LogSession, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply,
+    NodeTask, NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements,
+    Ticket, create_log_tables, has_row, is_log_holding, log_stores, logged_providers,
+    outcome_query, read_outcome,
 };
 pub use self::outbox_call::{
     OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,

@@ -378,3 +378,40 @@ impl Run {
 pub(crate) fn groups(reader: Reader) -> Vec<Group> {
     reader.groups().iter().map(|name| format!("chain/{name}").parse().unwrap()).collect()
 }
+
+#[test]
+fn a_logs_session_ends_whenever_it_forgets_its_changes() {
+    let mut run = Run::new(0, None);
+    run.fault_rate = 0.0;
+    run.older = None;
+    run.receiver.is_connected = false;
+    run.plan.takes = [Takes::All, Takes::Removed, Takes::Removed];
+    run.declared = run.plan.declare();
+    run.open_log();
+    run.sell(1..2, 0, true);
+    run.pass(100, Duration::from_millis(100));
+    let sessions = |run: &Run| run.senders[0].outbox.log_sessions();
+    let first = sessions(&run);
+
+    run.tell_log(Outbox::reload_log);
+    run.pass(100, Duration::from_millis(100));
+    assert_eq!(sessions(&run), first);
+
+    // The other node writes, and this one does not close its log.
+    run.leader = 1;
+    run.open_log();
+    run.sell(1..2, 0, true);
+    run.order(&Order::Drop(run.plan.group(Reader::Office)));
+    run.close_log();
+    run.leader = 0;
+    run.senders[0].end_run();
+    run.tell_log(Outbox::reload_log);
+    run.pass(100, Duration::from_millis(100));
+    let second = sessions(&run);
+    assert_ne!(second, first);
+
+    run.close_log();
+    run.open_log();
+    let third = sessions(&run);
+    assert!(third != first && third != second && third[0].name == first[0].name);
+}

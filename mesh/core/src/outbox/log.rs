@@ -53,7 +53,7 @@ use self::declared::DeclaredInboxes;
 pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
-pub use self::jobs::{Order, OrderError, Remaining, Replay, Ticket};
+pub use self::jobs::{LogSession, Order, OrderError, Remaining, Replay, Ticket};
 use self::links::Links;
 pub use self::links::{Bodies, BodyQuery};
 use self::on_node::OnNode;
@@ -203,6 +203,8 @@ struct Log {
     id: LogId,
     name: LogName,
     on_node: Option<OnNode>,
+    /// Number of times that it has discarded all that it knew.
+    resets: u64,
     load: Load,
     /// The stored clocks that the database may have if nobody else writes: that of the last write which has succeeded, and of
     /// those that have failed since. `None` before the first load.
@@ -520,9 +522,10 @@ impl Outbox {
             // Another node has written meanwhile, or the history is another one. Nothing that this log knows is valid.
             log.jobs.iter().for_each(|job| self.logs.orders.interrupted(job));
             self.unlink_all(log);
-            let Log { on_node, changes, .. } =
+            let Log { on_node, resets, changes, .. } =
                 std::mem::replace(log, Log::new(log.id, log.name.clone()));
             log.on_node = on_node;
+            log.resets = resets + 1;
             let settle = |(group, sequence, how)| Action::Settle { group, sequence, how };
             out.actions.extend(changes.settled.into_iter().map(settle));
         }
@@ -594,6 +597,7 @@ impl Log {
             id,
             name,
             on_node: None,
+            resets: 0,
             load: Load::All,
             clocks: None,
             has_tables: false,

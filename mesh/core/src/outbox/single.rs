@@ -43,7 +43,7 @@ pub enum MessageState {
     Parked(String),
 }
 
-/// The reason why a single message was not changed.
+/// The reason why a single message was not changed, or may not be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The queue has no such message.
@@ -67,6 +67,12 @@ pub enum MessageError {
          see `wattle message outbox`"
     )]
     NotDelayed,
+    /// The session of its log has ended during the change.
+    #[error(
+        "this node has stopped serving its database, and the change may be lost: list the messages again, and repeat \
+         the command if it is unchanged"
+    )]
+    Interrupted,
 }
 
 impl Outbox {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use wattle_contracts::id::SubjectPattern;
 use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::{
-    HeldMessage, LogName, MessageError, Outbox, OutboxTime, Remaining, Settled,
+    HeldMessage, LogSession, MessageError, Outbox, OutboxTime, Remaining, Settled,
 };
 
 use super::Messenger;
@@ -39,9 +39,14 @@ impl Messenger {
         self.outbox().0.queues_of(group)
     }
 
-    /// The open logs.
-    pub fn log_names(&self) -> Vec<LogName> {
-        self.outbox().0.log_names()
+    /// The sessions of the open logs.
+    pub fn log_sessions(&self) -> Vec<LogSession> {
+        self.outbox().0.log_sessions()
+    }
+
+    /// The session of the open log that has the message `sequence`.
+    pub fn log_session_of(&self, sequence: u64) -> Option<LogSession> {
+        self.outbox().0.log_session_of(sequence)
     }
 
     /// Counts the messages in the queues of `group`.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::ComponentId;
-use wattle_mesh_core::outbox::{LogName, Order};
+use wattle_mesh_core::outbox::{LogName, LogSession, Order};
 use wattle_mesh_net::{LogError, Messenger};
 use wattle_node_api::Covered;
 
@@ -29,6 +29,7 @@ pub(super) struct Coverage {
     messenger: Messenger,
     /// The logs that have been read.
     pub(super) logs: Vec<LogName>,
+    sessions: Vec<LogSession>,
     unread_stores: BTreeSet<ComponentId>,
 }
 
@@ -49,9 +50,10 @@ impl Coverage {
             unread_stores = unread();
         }
 
-        let mut logs = messenger.log_names();
-        logs.retain(|log| !unread_stores.contains(&log.store));
-        Self { messenger: messenger.clone(), logs, unread_stores }
+        let mut sessions = messenger.log_sessions();
+        sessions.retain(|session| !unread_stores.contains(&session.name.store));
+        let logs = sessions.iter().map(|session| session.name.clone()).collect();
+        Self { messenger: messenger.clone(), logs, sessions, unread_stores }
     }
 
     /// Gives an order to the logs that have been read. Another one would carry it out whenever its database returns.
@@ -59,12 +61,12 @@ impl Coverage {
         self.messenger.order_in(order, &self.logs, ORDER_TIMEOUT).await
     }
 
-    /// Adds the missed stores to `answer`. A log that was closed meanwhile may have forgotten a change.
+    /// Adds the missed stores to `answer`. A log whose session has ended meanwhile may have forgotten a change.
     pub(super) fn around<T>(self, answer: T) -> Covered<T> {
-        let Self { messenger, logs, mut unread_stores } = self;
-        let open = messenger.log_names();
-        let closed = logs.into_iter().filter(|log| !open.contains(log));
-        unread_stores.extend(closed.map(|log| log.store));
+        let Self { messenger, sessions, mut unread_stores, .. } = self;
+        let open = messenger.log_sessions();
+        let ended = sessions.into_iter().filter(|session| !open.contains(session));
+        unread_stores.extend(ended.map(|session| session.name.store));
         Covered { answer, unread_stores }
     }
 }

@@ -65,6 +65,7 @@ impl OutboxAdmin {
         let (admin, operator) = (self.clone(), question.operator);
         Ok(answer_later(async move {
             let MessageRef { queue, sequence } = &message;
+            let session = messenger.log_session_of(*sequence);
             let done = match change {
                 MessageChange::Skip => messenger.skip(queue, *sequence).await.map(|()| None),
                 MessageChange::Retry => messenger.retry_one(queue, *sequence).await,
@@ -77,10 +78,9 @@ impl OutboxAdmin {
 
             let new_sequence = done?;
             messenger.order(&Order::Record, ORDER_TIMEOUT).await?;
-            if change == MessageChange::Skip {
-                // A log that was closed in between has forgotten the change.
-                find(&messenger, &message)?;
-            }
+            // If the session ended before that order, the order has found nothing to write.
+            let is_kept = session.is_none_or(|it| messenger.log_sessions().contains(&it));
+            anyhow::ensure!(is_kept, MessageError::Interrupted);
             anyhow::Ok(MessageChanged { new_sequence })
         }))
     }

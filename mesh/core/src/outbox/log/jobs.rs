@@ -11,7 +11,7 @@ use wattle_contracts::id::SubjectPattern;
 use wattle_contracts::message::Group;
 use wattle_contracts::trust::UnixMillis;
 
-pub use self::scope::Remaining;
+pub use self::scope::{LogSession, Remaining};
 use super::catch_up::CatchUp;
 use super::retention::Pruning;
 use super::store::{Part, Progress, Request, Row, Scan, State};

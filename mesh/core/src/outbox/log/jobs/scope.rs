@@ -3,6 +3,7 @@
 use wattle_contracts::message::Group;
 
 use super::{Order, Ticket};
+use crate::outbox::log::Log;
 use crate::outbox::{LogId, LogName, Outbox};
 
 /// The numbers of messages that wait or are parked for a group, by where they are stored.
@@ -16,10 +17,30 @@ pub struct Remaining {
     pub unread: usize,
 }
 
+/// A period in which a log keeps its unwritten changes. It ends when the log is closed, or finds that another node has written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogSession {
+    /// The log.
+    pub name: LogName,
+    id: LogId,
+    resets: u64,
+}
+
+impl Log {
+    fn session(&self) -> LogSession {
+        LogSession { name: self.name.clone(), id: self.id, resets: self.resets }
+    }
+}
+
 impl Outbox {
-    /// The open logs.
-    pub fn log_names(&self) -> Vec<LogName> {
-        self.logs.open.values().map(|log| log.name.clone()).collect()
+    /// The sessions of the open logs.
+    pub fn log_sessions(&self) -> Vec<LogSession> {
+        self.logs.open.values().map(Log::session).collect()
+    }
+
+    /// The session of the open log that has the message `sequence`.
+    pub fn log_session_of(&self, sequence: u64) -> Option<LogSession> {
+        self.logs.open.get(&self.logs.links.get(sequence)?.log).map(Log::session)
     }
 
     /// The name of an open log.
