@@ -100,7 +100,7 @@ pub use self::outbox_call::{
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
-pub use self::router::{MessageRouter, PublishedFrom, SitePublishError};
+pub use self::router::{MessageRouter, MissingSubscriber, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;
 pub use self::single::{HeldMessage, MessageError, MessageState};
 pub use self::space::{Full, PublishedThrough, is_within_share};

@@ -54,15 +54,14 @@ pub enum SitePublishError {
         group: Group,
     },
     /// No subscriber of a message for one site runs only at that site.
-    #[error(
-        "nothing at {site} subscribes to `{subject}`, as far as this node knows. The subscriber must have `per`, or an \
-         `on` that selects only that site. A shop knows only itself and the central sites: send through the office"
-    )]
+    #[error("can't send `{subject}` to {site}: {why}")]
     NoSubscriber {
         /// The site.
         site: GroupSite,
         /// The subject of the message.
         subject: Subject,
+        /// The cause.
+        why: MissingSubscriber,
     },
     /// A message for all sites was published on a node that knows only its own.
     #[error(
@@ -70,6 +69,26 @@ pub enum SitePublishError {
          ones: publish at a central site, such as the office, or address this site with --cell"
     )]
     UnknownSites(Group),
+}
+
+/// The reason why a message for one site has no subscriber.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum MissingSubscriber {
+    /// No known node is at the site.
+    #[error(
+        "this node knows no machine at such a site. Check its name with `wattle site ls`, or its label with `wattle node ls`"
+    )]
+    UnknownSite,
+    /// The same on a leaf, where the site may well exist.
+    #[error(
+        "this node knows only its own site and the central ones. Check the site's name, or send through the office"
+    )]
+    OutOfView,
+    /// The site is known.
+    #[error(
+        "nothing there subscribes to it. The subscriber must have `per`, or an `on` that selects only that site"
+    )]
+    NotSubscribed,
 }
 
 impl PublishedFrom {
@@ -135,11 +154,7 @@ impl<'a> MessageRouter<'a> {
     fn runs_only_at(&self, group: &Group, site: &GroupSite, view: &impl MeshView) -> bool {
         let on = self.subscriptions.placement(group);
         let is_eligible = |labels: &Labels| on.is_some_and(|on| on.matches(labels));
-        // A node without the label is in the default cell.
-        let is_at_site = |labels: &Labels| match site.label() {
-            CellName::LABEL => CellName::of(labels).as_str() == site.value(),
-            _ => site.contains(labels),
-        };
+        let is_at_site = |labels: &Labels| is_at(site, labels);
         if let Some(own) = &group.site {
             let mut nodes = self.sites.nodes_at(own);
             return own == site
@@ -208,8 +223,16 @@ impl<'a> MessageRouter<'a> {
     ) -> Result<BTreeSet<Group>, SitePublishError> {
         let groups = self.recipients(from, subject, view);
         if let Some(Address { site, .. }) = &from.to {
-            let missing =
-                || SitePublishError::NoSubscriber { site: site.clone(), subject: subject.clone() };
+            let missing = || {
+                let is_known = view.known_nodes().any(|node| is_at(site, node.labels()))
+                    || self.sites.members().any(|labels| is_at(site, labels));
+                let why = match (is_known, is_partial) {
+                    (true, _) => MissingSubscriber::NotSubscribed,
+                    (false, true) => MissingSubscriber::OutOfView,
+                    (false, false) => MissingSubscriber::UnknownSite,
+                };
+                SitePublishError::NoSubscriber { site: site.clone(), subject: subject.clone(), why }
+            };
             return Some(groups).filter(|groups| !groups.is_empty()).ok_or_else(missing);
         }
         // A component's site need not have each subscriber. An operator or a link names one that must.
@@ -405,5 +428,13 @@ fn candidate(node: &impl KnownNode, handler: &ComponentId) -> DeliveryCandidate 
         is_reachable: node.is_reachable(),
         runs_handler,
         round_trip: runs_handler.then(|| node.candidate(handler).rtt).flatten(),
+    }
+}
+
+/// Whether a node with `labels` is at `site`. One without a cell is in the default cell.
+fn is_at(site: &GroupSite, labels: &Labels) -> bool {
+    match site.label() {
+        CellName::LABEL => CellName::of(labels).as_str() == site.value(),
+        _ => site.contains(labels),
     }
 }

@@ -105,8 +105,12 @@ async fn a_message_reaches_only_its_site_and_its_sender_learns_the_outcome() {
     }
     in_office(&office, &format!("schedule-to Old_Town key +1 {}", command("later"))).await;
     becomes(&south, "chain/shop", SEEN, "old_town south cell=south later").await;
-    for (name, expected) in [("nrth", "nrth"), ("New_Town", "no site is called `New Town`")] {
-        let why = try_in(&office, "chain/office", &format!("send {name} commands.a")).await;
+    for (message, expected) in [
+        ("nrth commands.a", "cell=nrth: this node knows no machine at such a site"),
+        ("New_Town commands.a", "no site is called `New Town`"),
+        ("hq commands.a", "cell=hq: nothing there subscribes to it"),
+    ] {
+        let why = try_in(&office, "chain/office", &format!("send {message}")).await;
         let why = why.unwrap_err();
         assert!(why.contains("NotAllowed") && why.contains(expected), "{why}");
     }
