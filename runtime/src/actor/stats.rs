@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::wire::reasons::Reason;
 
 use super::latency::{Latencies, LatencyHistogram};
 
@@ -94,7 +95,9 @@ impl CallCounter {
     pub(super) fn failed(&self, error: &CallError) {
         self.count(error.kind);
         if !matches!(error.kind, ErrorKind::Overloaded | ErrorKind::Cancelled) {
-            self.note(error.to_string());
+            // A rejection has the kind of a trap, and its message says what it is.
+            let is_rejection = Reason::Rejected.matches(&error.message);
+            self.note(if is_rejection { error.message.clone() } else { error.to_string() });
         }
     }
 
@@ -152,5 +155,12 @@ mod tests {
         let stats = counter.read();
         assert_eq!(stats.failures, 2);
         assert!(stats.last_failure.unwrap().why.contains("502"));
+    }
+
+    #[test]
+    fn a_rejection_is_not_shown_as_a_trap() {
+        let counter = CallCounter::default();
+        counter.failed(&CallError::new(ErrorKind::Trapped, Reason::Rejected.with("no such lane")));
+        assert_eq!(counter.read().last_failure.unwrap().why, "rejected: no such lane");
     }
 }
