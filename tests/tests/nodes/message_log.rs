@@ -197,7 +197,9 @@ async fn restored_books_catch_up_without_a_sale_or_a_command() {
     let backup = sell_around_a_backup(&mesh, [&shop, &office], &["b", "c", "d"]).await;
     sql(&office, BOOKS, &book("undone")).await.ok();
 
-    office.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
+    let restored = office.verb(["store", "restore", &backup, BOOKS, "--replace"]).await;
+    assert!(restored.stderr.contains("is an inbox"), "{restored:?}");
+    restored.ok();
     becomes(&office, BOOKS, BOOKED, "a b c d").await;
     sell(&shop, &["e"]).await;
     becomes(&office, BOOKS, BOOKED, "a b c d e").await;

@@ -12,6 +12,7 @@ use clap::Args;
 use serde_json::{Deserializer, Value, json};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::record::App;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep,
 };
@@ -79,7 +80,7 @@ impl Backup {
         let folder =
             self.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
         let mut draft = NamedTempFile::new_in(folder).with_context(failed)?;
-        let unit = unit(&self.at, store).await?;
+        let unit = unit(declared_app(&self.at.node.client()?, store).await?.as_ref(), store);
         let (mut size, mut entries, mut progress) = (0, 0, Progress::new());
         let mut on_line = |line| {
             match line {
@@ -144,7 +145,8 @@ impl Restore {
             format!("{path} is damaged or incomplete: it differs from its checksum, so nothing was restored")
         })?;
 
-        let unit = unit(&self.at, store).await?;
+        let app = declared_app(&self.at.node.client()?, store).await?;
+        let unit = unit(app.as_ref(), store);
         let awaiting = self.at.awaiting_home(store).await?;
         let home = awaiting.as_ref().map(|(node, _)| *node);
         let (upload, id) = self
@@ -176,6 +178,13 @@ impl Restore {
         }
         if let Some(other) = other_store(&file, store, id.as_deref()) {
             eprintln!("note: the backup is of another store: {other}");
+        }
+        let mut subscriptions = app.iter().flat_map(|app| &app.subscriptions);
+        if subscriptions.any(|one| one.inbox.as_ref() == Some(&store.name)) {
+            eprintln!(
+                "note: {store} is an inbox. Its senders send the messages that it lacks again, if they \
+                 still retain them; see: wattle message outbox"
+            );
         }
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
@@ -236,13 +245,12 @@ fn is_newer(one: &Value, other: &Value, of_replica: bool) -> bool {
 }
 
 /// The name of one entry in a backup of `store`.
-async fn unit(at: &StoreArgs, store: &ComponentId) -> Result<&'static str> {
-    let app = declared_app(&at.node.client()?, store).await?;
-    Ok(match app.as_ref().and_then(|app| app.providers.get(&store.name)) {
+fn unit(app: Option<&App>, store: &ComponentId) -> &'static str {
+    match app.and_then(|app| app.providers.get(&store.name)) {
         Some(spec) if spec.kind.is_sql() => "database",
         Some(spec) if spec.kind.is_blob_store() => "object",
         _ => "key",
-    })
+    }
 }
 
 fn amount(entries: u64, unit: &str, size: u64) -> String {
