@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt as _};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use wattle_contracts::bundle::Holding;
 use wattle_contracts::id::CellName;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::{
     Action, Batch, BatchError, CarriedMessage, CarriedQuestion, Intake, IntakeProblem, Order,
-    PackRequest, Packing, Settled,
+    PackRequest, Packing, Refused, SendOutcome, Settled,
 };
 
 use super::changes::DROP_BATCH;
@@ -23,6 +23,9 @@ const MAX_QUESTIONS: usize = 256;
 
 /// Maximum time for which an inventory waits for an inbox.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause of a question that has met another one. A group takes one at a time from each node.
+const QUESTION_PAUSE: Duration = Duration::from_millis(5);
 
 /// Maximum time for which a bundle waits for the logs.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,7 +67,12 @@ impl Messenger {
     ) -> Vec<(String, Vec<u8>)> {
         let answer = async |mut question: CarriedQuestion| loop {
             let (sending, expected) = (question.sending(&self.reach())?, question.inbox.clone());
-            let answer = question.answer(self.send(&sending).await);
+            let outcome = self.send(&sending).await;
+            if outcome == SendOutcome::from(Refused::Running) {
+                sleep(QUESTION_PAUSE).await;
+                continue;
+            }
+            let answer = question.answer(outcome);
             if answer.is_some() || question.inbox == expected {
                 return answer;
             }

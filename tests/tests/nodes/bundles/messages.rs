@@ -185,3 +185,68 @@ async fn restored_books_get_what_they_lack_by_stick_and_book_it_once() {
     becomes(&gap.ship, "chain/shop", "SELECT count(*) FROM wattle_outbox", "0").await;
     sell("3", "1 2 3").await;
 }
+
+/// A ship that runs the till of `manifest`, and an office with empty books.
+async fn ship_and_office(manifest: ManifestText) -> Gap {
+    let gap = Gap::start(TestMesh::new().await, |up| up).await;
+    gap.trip().await;
+    let manifest = manifest.write(&gap.mesh, "chain.toml").await;
+    gap.office.run(&manifest, "chain/office", &gap.office).await;
+    gap.trip().await;
+    gap.ship.sees_running("chain/till", &[&gap.ship]).await;
+    gap.office.verb(["sql", "chain/books", "CREATE TABLE booked (what text)"]).await.ok();
+    gap
+}
+
+/// Makes trips until the books have `booked`, and one more for the confirmation.
+async fn carry_until(gap: &Gap, booked: &str) {
+    let carry = async || {
+        bundle(&gap.office, "pack", &gap.stick, &[]).await.ok();
+        bundle(&gap.ship, "sync", &gap.stick, &[]).await.ok();
+        bundle(&gap.office, "sync", &gap.stick, &[]).await.ok();
+    };
+    let sorted = "SELECT group_concat(what, ' ') FROM (SELECT what FROM booked ORDER BY what)";
+    eventually(&format!("the books have `{booked}`"), PATIENCE, async || {
+        carry().await;
+        let found = gap.office.verb(["sql", "chain/books", "--csv", sorted]).await.ok();
+        holds(found.lines().nth(1) == Some(booked), found.clone())
+    })
+    .await;
+    carry().await;
+}
+
+/// Commits a sale in `till`.
+async fn sell_at(gap: &Gap, till: &str, what: &str) {
+    let script = format!("\"begin; publish sales {}; commit\"", book(what));
+    gap.ship.call(till, "run", &script).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_books_catch_up_with_each_log_of_a_ship() {
+    const BAR: &str = r#"[component.bar]
+wasm = "clerk.wasm"
+on = { cell = "ship" }
+uses = ["tabs", "drinks"]
+
+[provider.tabs]
+contract = "wattle:sql"
+on = { cell = "ship" }
+
+[provider.drinks]
+contract = "wattle:messaging"
+subjects = ["sales"]
+outbox = "tabs"
+
+[provider.shop]"#;
+    let gap = ship_and_office(ManifestText::new(MANIFEST).with("[provider.shop]", BAR)).await;
+    gap.ship.sees_running("chain/bar", &[&gap.ship]).await;
+    let file = gap.mesh.folder().join("books.backup");
+    let file = file.to_str().unwrap();
+    gap.office.verb(["store", "backup", "chain/books", file]).await.ok();
+    sell_at(&gap, "chain/till", "1").await;
+    sell_at(&gap, "chain/bar", "2").await;
+    carry_until(&gap, "1 2").await;
+
+    gap.office.verb(["store", "restore", file, "chain/books", "--replace"]).await.ok();
+    carry_until(&gap, "1 2").await;
+}

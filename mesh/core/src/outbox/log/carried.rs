@@ -4,7 +4,7 @@
 //! and its own inventory has the answer. If the inbox lacks a head, the log sends all retained messages again, since a further
 //! question would cost another trip. The inbox skips those that it has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,20 @@ struct CarriedAnswer {
     inbox: Option<String>,
     present: MessageIds,
     lacking: MessageIds,
+}
+
+impl CarriedAnswer {
+    /// Joins the answers of one name. Each node of the other end gives one to each log of that name, such as that on each till.
+    /// If they disagree, a needless resend does no harm.
+    fn merge(mut all: Vec<Self>) -> Option<Self> {
+        let inbox = all.iter().max_by_key(|one| one.lacking.iter().count())?.inbox.clone();
+        all.retain(|one| one.inbox == inbox);
+
+        let lacking: BTreeSet<MessageId> = all.iter().flat_map(|one| one.lacking.iter()).collect();
+        let present: BTreeSet<MessageId> = all.iter().flat_map(|one| one.present.iter()).collect();
+        let present = present.difference(&lacking).copied().collect();
+        Some(Self { inbox, present, lacking: lacking.into_iter().collect() })
+    }
 }
 
 /// Whether a holding of messages is a question or an answer, and no position in a stream.
@@ -175,10 +189,7 @@ impl Outbox {
                         .filter(|one| one.kind == CargoKind::MESSAGES && one.name == name);
                     let answers = answers
                         .filter_map(|one| wire::decode_first::<CarriedAnswer>(&one.position).ok());
-                    // If the nodes of the other end disagree, a needless resend does no harm.
-                    let answer = answers
-                        .map(|(answer, _)| answer)
-                        .max_by_key(|it| it.lacking.iter().count());
+                    let answer = CarriedAnswer::merge(answers.map(|(answer, _)| answer).collect());
                     let handled = handled.remove(&(id, queue.clone())).unwrap_or_default();
                     outbox.hear_answer(log, &queue, answer, &handled);
                 }
@@ -253,5 +264,29 @@ impl Outbox {
             let catch_up = CatchUp::unasked(queue.clone(), lost, heads);
             log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(catch_up))));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::id::NodeId;
+
+    use super::*;
+
+    fn ids(sequences: &[u64]) -> MessageIds {
+        let publisher = NodeId::from_bytes([1; 32]);
+        sequences.iter().map(|&sequence| MessageId { publisher, sequence }).collect()
+    }
+
+    #[test]
+    fn the_answers_to_all_logs_of_one_name_count() {
+        let answer = |present: &[u64], lacking: &[u64]| CarriedAnswer {
+            inbox: Some("chain/books".into()),
+            present: ids(present),
+            lacking: ids(lacking),
+        };
+        let all = vec![answer(&[1], &[2]), answer(&[11], &[12, 13]), answer(&[1, 2], &[])];
+        let merged = CarriedAnswer::merge(all).unwrap();
+        assert_eq!((merged.present, merged.lacking), (ids(&[1, 11]), ids(&[2, 12, 13])));
     }
 }
