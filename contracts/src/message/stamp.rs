@@ -30,7 +30,8 @@ pub struct Stamp {
     pub floor: u64,
     /// The time after which no handler gets it.
     pub deadline: Option<UnixMillis>,
-    /// Whether it may be sent again on purpose: to an inbox that has lost it, or for an operator.
+    /// Whether it may be sent again on purpose: to an inbox that has lost it, or for an operator. Not set if a former
+    /// group may have handled it.
     pub is_again: bool,
 }
 

@@ -250,3 +250,30 @@ outbox = "tabs"
     gap.office.verb(["store", "restore", file, "chain/books", "--replace"]).await.ok();
     carry_until(&gap, "1 2").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_group_books_once_through_restores_and_a_replay_by_stick() {
+    let gap = ship_and_office(ManifestText::new(MANIFEST)).await;
+    sell_at(&gap, "chain/till", "1").await;
+    carry_until(&gap, "1").await;
+    let file = gap.mesh.folder().join("books.backup");
+    let file = file.to_str().unwrap();
+    gap.office.verb(["store", "backup", "chain/books", file]).await.ok();
+    sell_at(&gap, "chain/till", "2").await;
+    carry_until(&gap, "1 2").await;
+
+    let renamed = ManifestText::new(MANIFEST).with("group = \"books\"", "group = \"ledger\"");
+    gap.office.apply(&renamed.write(&gap.mesh, "chain.toml").await).await.ok();
+    carry_until(&gap, "1 2").await;
+    sell_at(&gap, "chain/till", "3").await;
+    carry_until(&gap, "1 2 3").await;
+
+    gap.ship.verb(["message", "outbox", "replay", "chain/ledger"]).await.ok();
+    sell_at(&gap, "chain/till", "4").await;
+    carry_until(&gap, "1 2 3 4").await;
+
+    for _ in 0..2 {
+        gap.office.verb(["store", "restore", file, "chain/books", "--replace"]).await.ok();
+        carry_until(&gap, "1 2 3 4").await;
+    }
+}
