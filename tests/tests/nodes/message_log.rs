@@ -76,6 +76,16 @@ fn book(what: &str) -> String {
     format!("INSERT INTO booked VALUES ('{what}')")
 }
 
+/// The manifest with a second `group` whose inbox is the books. Its subscription has the `extra` line.
+fn with_auditor(group: &str, subject: &str, extra: &str) -> ManifestText {
+    let auditor = format!(
+        "[component.auditor]\nwasm = \"clerk.wasm\"\nuses = [\"books\", \"replies\"]\n\n\
+         [[subscribe]]\ncomponent = \"auditor\"\ngroup = \"{group}\"\nsubjects = [\"{subject}\"]\n\
+         inbox = \"books\"\n{extra}\n\n[provider.replies]"
+    );
+    ManifestText::new(MANIFEST).with("[provider.replies]", &auditor)
+}
+
 /// Commits a message in the till.
 async fn publish(shop: &TestNode, subject: &str, body: &str) {
     let script = format!("\"begin; publish {subject} {body}; commit\"");
@@ -332,6 +342,29 @@ async fn books_restored_to_before_a_rename_catch_up_in_order() {
     node.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
     sell(&node, &["f"]).await;
     becomes(&node, BOOKS, BOOKED, "a b c d e f").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_group_does_not_wait_for_another_group_of_its_inbox() {
+    let mesh = TestMesh::new().await;
+    let [shop, desk] = ["shop", "desk"].map(|name| mesh.node(name).args(["--name", name]));
+    let [shop, mut desk] = Up::start_all([shop, desk]).await;
+    meet(&[&shop, &desk], PATIENCE).await;
+    let named = |group: &str| {
+        let text = with_auditor("audit", "sales.b", "").on("component.auditor", "desk");
+        let at_shop = ["component.till", "component.office", "provider.shop", "provider.books"];
+        let text = at_shop.into_iter().fold(text, |text, part| text.on(part, "shop"));
+        text.with("group = \"books\"", &format!("group = \"{group}\""))
+    };
+    shop.run(&named("books").write(&mesh, "chain.toml").await, "chain/till", &shop).await;
+    sql(&shop, BOOKS, CREATE).await.ok();
+    publish(&shop, "sales.b", &book("a")).await;
+    becomes(&shop, BOOKS, BOOKED, "a a").await;
+
+    shop.apply(&named("ledger").write(&mesh, "chain.toml").await).await.ok();
+    desk.kill();
+    sell(&shop, &["b"]).await;
+    becomes(&shop, BOOKS, BOOKED, "a a b").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -300,7 +300,11 @@ impl Log {
         // A renamed group names its inbox only with its first message, which may be far off.
         let renamed = self.history.never_beside(queue).into_iter();
         let renamed = renamed.filter(|other| other.app == queue.app && queue.site.is_none());
-        sharing.map(|(other, _)| other).chain(renamed).find(|other| is_declared(other))
+        let sharing = sharing.map(|(other, _)| other);
+        // The others wait for this answer, so a group that is down must not hold it up.
+        let serves = |other: &&Group| is_declared(other) && !routes.serving(other).is_empty();
+        let serving = sharing.clone().find(serves);
+        serving.or_else(|| sharing.chain(renamed).find(|other| is_declared(other)))
     }
 
     /// Asks the inbox of `queue` which messages it lacks, if a node can be asked.
