@@ -8,8 +8,10 @@
 //! The run that begins at -1 covers all sequences that the publisher can't send again.
 //!
 //! `wattle_inbox_groups` has each group that has recorded a message, with the groups that were declared beside it. A removed
-//! group that was never beside a present one is its former name. A sender can't always tell that, since it may have been
-//! restored, or be behind an air gap.
+//! group that was never beside a present one is its former name, unless that one's component then had another group that is
+//! gone too. A sender can't always tell that, since it may have been restored, or be behind an air gap.
+
+use std::collections::BTreeMap;
 
 use serde_json::json;
 
@@ -26,7 +28,7 @@ const INSTALL: [&str; 6] = [
     "CREATE TABLE IF NOT EXISTS wattle_inbox_position (stream text NOT NULL, \
      first integer NOT NULL, last integer NOT NULL, PRIMARY KEY (stream, first)) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS wattle_inbox_groups (name text NOT NULL, beside text NOT NULL, \
-     PRIMARY KEY (name, beside)) WITHOUT ROWID",
+     component text NOT NULL, PRIMARY KEY (name, beside, component)) WITHOUT ROWID",
     "DELETE FROM wattle_inbox_position",
     "INSERT INTO wattle_inbox_position SELECT stream, -1, max(floor) - 1 FROM wattle_inbox GROUP BY stream \
      UNION ALL SELECT stream, sequence, sequence FROM wattle_inbox",
@@ -46,11 +48,14 @@ const INSTALL: [&str; 6] = [
 
 /// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message. A third value says whether the
 /// run that begins at -1 counts. If `$4` has the rest of a stream and a sequence, a digit follows for each former name of
-/// the group `$2`, while the groups `$3` are declared.
+/// the group `$2`, while `$3` has the component of each declared group.
 const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor) AS (\
        SELECT key, value ->> 0, value ->> 1, value ->> 2 FROM json_each($1) UNION ALL \
        SELECT json_array_length($1), name || ($4 ->> 0), $4 ->> 1, 1 FROM wattle_inbox_groups AS former \
-       WHERE name = beside AND name <> $2 AND name NOT IN (SELECT value FROM json_each($3)) AND $4 <> 'null' \
+       WHERE name = beside AND name <> $2 AND name NOT IN (SELECT key FROM json_each($3)) AND $4 <> 'null' \
+       AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = former.name AND beside <> name \
+         AND component <> former.component AND component = (SELECT value FROM json_each($3) WHERE key = $2) \
+         AND beside NOT IN (SELECT key FROM json_each($3))) \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = former.name AND beside = $2) \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = $2 AND beside = former.name)) \
      SELECT coalesce(group_concat(trusts_floor \
@@ -61,7 +66,7 @@ const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor) AS (\
 
 /// Records the groups `$2` beside the group `$1`.
 const RECORD_GROUPS: &str =
-    "INSERT OR IGNORE INTO wattle_inbox_groups SELECT $1, value FROM json_each($2)";
+    "INSERT OR IGNORE INTO wattle_inbox_groups SELECT $1, key, value FROM json_each($2)";
 
 const RECORD: &str = "INSERT INTO wattle_inbox (stream, sequence, floor) VALUES ($1, $2, $3) \
      ON CONFLICT DO NOTHING";
@@ -102,8 +107,8 @@ pub struct InboxEntry {
     pub key: Option<InboxKey>,
     /// The group, without its site. Each of its streams begins with this name.
     pub group: String,
-    /// All groups that its app declares.
-    pub declared: Vec<String>,
+    /// All groups that its app declares, each with its component.
+    pub declared: BTreeMap<String, String>,
     /// Whether the message is a row that has never been handled, as far as its sender knows. The inbox then also looks for it
     /// under the former names that it knows by itself. It can't for any other: a restore may have taken back the evidence that
     /// two groups were declared together.

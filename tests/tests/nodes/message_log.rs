@@ -368,6 +368,37 @@ async fn a_renamed_group_does_not_wait_for_another_group_of_its_inbox() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_group_does_not_inherit_from_the_group_of_another_component() {
+    let mesh = TestMesh::new().await;
+    let named = |group: &str| with_auditor(group, "sales.a", "attempts = 1");
+    let node = alone(&mesh, mesh.node("shop"), named("audit")).await;
+    let apply =
+        async |text: ManifestText| node.apply(&text.write(&mesh, "chain.toml").await).await.ok();
+
+    // Only the audit is refused: its stream is recorded before its handler runs.
+    sell(&node, &["a"]).await;
+    becomes(&node, BOOKS, BOOKED, "a a").await;
+    let audited = "SELECT max(sequence) FROM wattle_inbox WHERE stream LIKE 'chain/audit %'";
+    let newest = "SELECT max(sequence) FROM wattle_inbox";
+    let refuse = format!(
+        "CREATE TRIGGER refuse BEFORE INSERT ON booked WHEN ({audited}) = ({newest}) \
+         BEGIN SELECT raise(ABORT, 'refused'); END"
+    );
+    sql(&node, BOOKS, &refuse).await.ok();
+    sell(&node, &["b"]).await;
+    prints(&node, &["outbox", "parked"], "chain/audit", true).await;
+    becomes(&node, BOOKS, BOOKED, "a a b").await;
+    sql(&node, BOOKS, "DROP TRIGGER refuse").await.ok();
+
+    apply(named("review")).await;
+    prints(&node, &["outbox", "parked"], "chain/review", true).await;
+    let books = format!("[[subscribe]]\ncomponent = \"office\"\ngroup = \"books\"\n{SUBSCRIPTION}");
+    apply(named("review").with(&books, "")).await;
+    outbox(&node, &["retry", "chain/review"]).await.ok();
+    becomes(&node, BOOKS, BOOKED, "a a b b").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shop_restored_to_before_two_renames_books_nothing_twice() {
     let mesh = TestMesh::new().await;
     let named = |group: &str, subject: &str| {

@@ -60,8 +60,9 @@ pub fn inbox_entry(
     let formerly = log.iter().flat_map(|log| &log.formerly);
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
-    let declared =
-        subscriptions.map(|it| Group::new(group.app.clone(), it.group.clone()).to_string());
+    let declared = subscriptions.map(|it| {
+        (Group::new(group.app.clone(), it.group.clone()).to_string(), it.component.to_string())
+    });
     Ok(Some(InboxEntry {
         database: link.name.to_string(),
         key: asked.is_none().then(|| key(group, *id)),
