@@ -765,9 +765,11 @@ impl Log {
         });
         let is_changed =
             self.history.update(subscribed.chain(subscriptions.at_broker(&store)).collect());
-        if is_changed {
+        if self.history.update_components(|group| subscriptions.component(group)) || is_changed {
             self.has_new_history = true;
             self.write_within(RESULT_DELAY);
+        }
+        if is_changed {
             self.reading.read_again_after(0);
             self.plan_reclaim();
             self.follow_formers();

@@ -40,7 +40,9 @@ pub fn receiver_warnings<'a>(
             let is_heir = |(name, heir): &(&LocalName, &Receiver<'_>)| {
                 lost.iter().all(|one| takes(Some(heir), one) && !takes(previous.get(*name), one))
             };
-            let heir = next.iter().find(is_heir).map(|(name, _)| name.clone());
+            let heirs: Vec<_> = next.iter().filter(is_heir).collect();
+            let own = heirs.iter().find(|(_, heir)| heir.component == receiver.component);
+            let heir = own.or(heirs.first()).map(|(name, _)| (*name).clone());
             let loss = LostSubjects {
                 group: &group,
                 heir: heir.map(|name| Group::new(before.name.clone(), name)),
@@ -50,6 +52,14 @@ pub fn receiver_warnings<'a>(
                 lost: &lost,
             };
             warnings.push(loss.to_string());
+
+            let sharing = heirs.iter().filter(|(_, heir)| heir.inbox == receiver.inbox);
+            if own.is_none() && receiver.inbox.is_some() && sharing.count() > 1 {
+                warnings.push(format!(
+                    "several new groups with the inbox of `{group}` take its place. Each skips the messages that \
+                     any removed group has recorded there: rename a group and its component in separate steps"
+                ));
+            }
         }
         if let Some(successor) = successor {
             warnings.extend(left_sites(&group, receiver, successor));
@@ -98,6 +108,7 @@ struct Receiver<'a> {
     per: Option<&'a str>,
     on: LabelSelector,
     inbox: Option<&'a LocalName>,
+    component: Option<&'a LocalName>,
 }
 
 impl<'a> Receiver<'a> {
@@ -111,6 +122,7 @@ impl<'a> Receiver<'a> {
                 None => receiver.mesh.extend_from_slice(&spec.subjects),
             }
             receiver.inbox = spec.inbox.as_ref();
+            receiver.component = Some(&spec.component);
             if let Some(component) = app.components.get(&spec.component) {
                 receiver.per = component.per.as_deref();
                 receiver.on = component.on.clone();

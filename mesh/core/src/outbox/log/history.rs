@@ -1,12 +1,12 @@
 //! The subscriptions that a log has seen. They tell a message that has lost its subscriber from one that never had any.
 //!
 //! Each change of the subscriptions begins a *generation*. A group *succeeds* another for a subject if it has begun to take
-//! the subject since the other one stopped.
+//! the subject since the other one stopped, unless its component has had a group of its own beside that one.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{Subject, SubjectPattern};
+use wattle_contracts::id::{ComponentId, Subject, SubjectPattern};
 use wattle_contracts::message::Group;
 
 /// Maximum number of remembered subscriptions that have ended. The one that ended first is forgotten.
@@ -25,6 +25,9 @@ pub(super) struct History {
 struct Entry {
     group: Group,
     pattern: SubjectPattern,
+    /// The last component that has handled it.
+    #[serde(default)]
+    component: Option<ComponentId>,
     since: u64,
     /// The first generation without it.
     until: Option<u64>,
@@ -68,6 +71,7 @@ impl History {
         self.entries.extend(now.into_iter().map(|(group, pattern)| Entry {
             group: group.clone(),
             pattern: pattern.clone(),
+            component: None,
             since: self.generation,
             until: None,
             before: None,
@@ -78,6 +82,22 @@ impl History {
         let ended = self.entries.partition_point(|entry| entry.until.is_some());
         self.entries.drain(..ended.saturating_sub(MAX_ENDED));
         true
+    }
+
+    /// Records the components of the present groups, and returns whether one has changed.
+    pub(super) fn update_components<'a>(
+        &mut self,
+        component_of: impl Fn(&Group) -> Option<&'a ComponentId>,
+    ) -> bool {
+        let mut is_changed = false;
+        for entry in self.entries.iter_mut().filter(|entry| entry.until.is_none()) {
+            let component = component_of(&entry.group);
+            if entry.component.as_ref() != component {
+                entry.component = component.cloned();
+                is_changed = true;
+            }
+        }
+        is_changed
     }
 
     /// Lets no new message wait for the former subscriptions of `group`. With an `heir`, only for those whose subjects that
@@ -148,6 +168,18 @@ impl History {
 
     /// Whether `later` succeeds `former` for `subject`.
     pub(super) fn succeeds(&self, later: &Group, former: &Group, subject: &Subject) -> bool {
+        let component = |group| self.of(group, subject).last().and_then(|it| it.component.as_ref());
+        let is_own = |group| component(group).is_some_and(|it| Some(it) == component(later));
+        let has_own_predecessor = || {
+            let groups = self.entries.iter().map(|entry| &entry.group);
+            let mut own = groups.filter(|it| is_own(it) && self.follows(later, it, subject));
+            own.any(|other| !self.never_beside(former).contains(other))
+        };
+        self.follows(later, former, subject) && (is_own(former) || !has_own_predecessor())
+    }
+
+    /// Whether `later` has begun to take `subject` since `former` stopped.
+    fn follows(&self, later: &Group, former: &Group, subject: &Subject) -> bool {
         self.stopped(former, subject).is_some_and(|stopped| {
             // A node that starts may lack the records of both groups for a moment.
             let was_beside = |entry: &Entry| entry.was_current(stopped.saturating_sub(1));
@@ -227,6 +259,20 @@ mod tests {
             );
             assert!(history.bereft(&subject, |_| false).is_empty(), "{steps:?}");
         }
+    }
+
+    #[test]
+    fn groups_that_are_renamed_together_succeed_those_of_their_components() {
+        let (subject, pattern) = ("sales".parse().unwrap(), "sales".parse().unwrap());
+        let [a, b, a2, b2] = ["x/a", "x/b", "x/a2", "x/b2"].map(|it| it.parse::<Group>().unwrap());
+        let components = ["x/a", "x/b"].map(|it| it.parse::<ComponentId>().unwrap());
+        let mut history = History::default();
+        for groups in [[&a, &b], [&a2, &b2]] {
+            history.update(groups.map(|group| (group, &pattern)).into());
+            history.update_components(|group| components.get(usize::from(group == groups[1])));
+        }
+        assert_eq!(Vec::from_iter(history.predecessors(&a2, &subject)), [&a]);
+        assert_eq!(Vec::from_iter(history.predecessors(&b2, &subject)), [&b]);
     }
 
     #[test]

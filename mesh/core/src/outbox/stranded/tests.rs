@@ -135,6 +135,21 @@ fn a_renamed_group_is_named_as_the_successor_and_one_with_its_own_copies_is_not(
 }
 
 #[test]
+fn groups_that_are_renamed_together_are_told_apart_by_their_components() {
+    let group = |component, name| {
+        subscribes(component, "sales.>", &format!("group = \"{name}\"\ninbox = \"books\""))
+    };
+    let (a, b) = (group("office", "a"), group("clerk", "b"));
+    let (c, d) = (group("clerk", "c"), group("office", "d"));
+    let warnings = changed(&[&a, &b], &[&c, &d]);
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].contains("`chain/d` takes") && warnings[1].contains("`chain/c` takes"));
+
+    let warnings = changed(&[&a, &b], &[&c, &group("clerk", "e")]);
+    assert!(warnings[1].contains("in separate steps"), "{warnings:?}");
+}
+
+#[test]
 fn subjects_that_are_renamed_on_both_sides_leave_only_the_waiting_messages() {
     let version =
         |subjects| app("chain", &[&publishes(subjects), &subscribes("office", subjects, "")]);
