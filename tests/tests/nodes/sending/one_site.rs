@@ -144,7 +144,7 @@ async fn a_message_waits_while_its_site_has_no_instance_of_the_subscriber() {
     office.verb(["apply", &typo, "--wait", "0"]).await.ok();
     eventually("the site has no instance", PATIENCE, async || {
         let sent = try_in(&office, "chain/office", "begin; send north commands.a; roll-back").await;
-        holds(sent.as_ref().is_err_and(|why| why.contains("nothing at")), &sent)
+        holds(sent.as_ref().is_err_and(|why| why.contains("nothing there subscribes")), &sent)
     })
     .await;
     office.verb(["sql", "chain/books", "UPDATE wattle_outbox_later SET due = 0"]).await.ok();
