@@ -24,6 +24,12 @@ pub fn inbox_entry(
     now: UnixMillis,
 ) -> Result<Option<InboxEntry>, CallError> {
     let Arrival { group, stamp: Stamp { id, floor, deadline, is_again }, is_row, log } = arrival;
+    // The routes learn of a new version at another moment. Until both agree, the group's inbox is unknown.
+    if !declares(desired, group) {
+        let message = format!("the version of its app on this node has no group `{group}`");
+        return Err(CallError::new(ErrorKind::Unreachable, message));
+    }
+
     let inbox = inbox_of(desired, component, group);
     let name = inbox.as_ref().map(inbox_name);
     if log.as_ref().is_some_and(|log| log.inbox != name) {
@@ -83,6 +89,14 @@ pub(super) fn inbox_name(StoreInstance { store, site }: &StoreInstance) -> Strin
     site.as_ref().map_or_else(|| store.to_string(), |site| format!("{store} {site}"))
 }
 
+/// Whether the version that applies on this node has `group`, as a subscription or as an outlet.
+fn declares(desired: &DesiredState, group: &Group) -> bool {
+    desired.app(&group.app).is_some_and(|app| {
+        app.subscriptions.iter().any(|subscription| subscription.group == group.name)
+            || app.outlets().any(|(name, _)| name == group.name)
+    })
+}
+
 /// The store that is the inbox of `group` on this node.
 fn inbox_of(
     desired: &DesiredState,
@@ -111,4 +125,42 @@ fn key(group: &Group, id: MessageId) -> InboxKey {
 
 fn number(sequence: u64) -> i64 {
     i64::try_from(sequence).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::id::NodeId;
+    use wattle_contracts::message::FromLog;
+    use wattle_contracts::record::{App, SubscriptionSpec};
+
+    use super::*;
+    use crate::routing::fixture;
+
+    #[test]
+    fn a_group_of_another_version_is_not_taken_for_one_without_an_inbox() {
+        let component: ComponentId = "chain/office".parse().unwrap();
+        let mut app = App::new(component.app.clone());
+        app.subscriptions.push(SubscriptionSpec {
+            component: component.name.clone(),
+            subjects: vec!["sales.>".parse().unwrap()],
+            group: "books".parse().unwrap(),
+            provider: None,
+            inbox: None,
+            retries: Default::default(),
+        });
+        let desired = fixture::desired(app);
+        let entry = |group: &str, log: Option<FromLog>| {
+            let id = MessageId { publisher: NodeId::from_bytes([1; 32]), sequence: 1 };
+            let stamp = Stamp { id, floor: 0, deadline: None, is_again: false };
+            let arrival = Arrival { group: group.parse().unwrap(), stamp, is_row: true, log };
+            inbox_entry(&desired, &component, &arrival, UnixMillis(0)).map_err(|error| error.kind)
+        };
+
+        assert_eq!(entry("chain/books", None), Ok(None));
+        // A log that knows the inbox must not be told that there is none.
+        let knowing = FromLog { inbox: Some("chain/books".into()), ..FromLog::default() };
+        for log in [None, Some(FromLog::default()), Some(knowing)] {
+            assert_eq!(entry("chain/ledger", log), Err(ErrorKind::Unreachable));
+        }
+    }
 }

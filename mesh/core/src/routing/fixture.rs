@@ -131,7 +131,8 @@ pub(crate) fn provided(spec: ProviderSpec) -> DesiredState {
     desired(App { providers: [(target().name, spec)].into(), ..App::new(target().app) })
 }
 
-fn desired(app: App) -> DesiredState {
+/// A desired state with this app.
+pub(crate) fn desired(app: App) -> DesiredState {
     let (signer, key) = (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(app.name.clone()));
     let record = Record::sign(&signer, key, CURRENT.app, RecordBody::of_app(app));
     DesiredState::new([&record.unwrap()])
