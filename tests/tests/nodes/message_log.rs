@@ -345,6 +345,24 @@ async fn books_restored_to_before_a_rename_catch_up_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_books_of_a_site_catch_up_after_a_rename_without_a_sale() {
+    let mesh = TestMesh::new().await;
+    let named = |group: &str| {
+        ManifestText::new(MANIFEST)
+            .with("[component.office]", "[component.office]\nper = \"cell\"")
+            .with("[provider.books]", "[provider.books]\nper = \"cell\"")
+            .with("group = \"books\"", &format!("group = \"{group}\""))
+    };
+    let node =
+        alone(&mesh, mesh.node("shop").args(["--label", "cell=north"]), named("books")).await;
+    let backup = sell_around_a_backup(&mesh, [&node, &node], &["b", "c"]).await;
+    node.apply(&named("ledger").write(&mesh, "chain.toml").await).await.ok();
+
+    node.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
+    becomes(&node, BOOKS, BOOKED, "a b c").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renamed_group_does_not_wait_for_another_group_of_its_inbox() {
     let mesh = TestMesh::new().await;
     let [shop, desk] = ["shop", "desk"].map(|name| mesh.node(name).args(["--name", name]));

@@ -133,8 +133,8 @@ impl Outbox {
         for log in self.logs.open.values().filter(|_| routes.all_read_envelopes()) {
             for (queue, subscriber) in &log.subscribers {
                 let Some(via) = log.asked_for(queue, routes) else { continue };
-                if routes.gap(via).is_none_or(|gap| gap.site != *site)
-                    && !routes.needs_line_of(site, via)
+                if routes.gap(&via).is_none_or(|gap| gap.site != *site)
+                    && !routes.needs_line_of(site, &via)
                 {
                     continue;
                 }
@@ -154,7 +154,7 @@ impl Outbox {
                 let question = CarriedQuestion {
                     name: log.question_name(queue),
                     queue: queue.clone(),
-                    via: via.clone(),
+                    via,
                     inbox: position.inbox.clone(),
                     ids: ids.take(QUESTION_SIZE).collect(),
                 };

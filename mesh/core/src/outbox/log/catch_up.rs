@@ -14,7 +14,7 @@ use wattle_contracts::wire::reasons::Reason;
 use super::jobs::{Job, Purpose};
 use super::position::{Bookmarks, is_bookmark};
 use super::store::{Changes, Progress, Row, RowKey, State};
-use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes};
+use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes, lacks_subscription};
 use crate::outbox::inbox_entry::inbox_name;
 use crate::outbox::{Action, Outbox, Reach, SendOutcome, Sending, backoff};
 use crate::time::Time;
@@ -270,7 +270,7 @@ impl Log {
         for queue in queues {
             let mut nodes = self
                 .asked_for(&queue, cx.routes)
-                .map(|via| cx.routes.serving(via))
+                .map(|via| cx.routes.serving(&via))
                 .unwrap_or_default();
             nodes.retain(|node| cx.routes.reads_envelopes(*node));
             nodes.sort_unstable();
@@ -286,32 +286,29 @@ impl Log {
     }
 
     /// The queue whose subscriber can be asked about `queue`: itself, or a declared one with the same inbox.
-    pub(super) fn asked_for<'a>(
-        &'a self,
-        queue: &'a Group,
-        routes: &dyn Routes,
-    ) -> Option<&'a Group> {
+    pub(super) fn asked_for(&self, queue: &Group, routes: &dyn Routes) -> Option<Group> {
         let is_declared = |queue: &Group| routes.router().subscriptions.component(queue).is_some();
         if is_declared(queue) {
-            return Some(queue);
+            return Some(queue.clone());
         }
         let inbox = &self.subscribers.get(queue)?.position.inbox;
         let sharing = self.subscribers.iter().filter(|(_, other)| other.position.inbox == *inbox);
         // A renamed group names its inbox only with its first message, which may be far off.
-        let renamed = self.history.never_beside(queue).into_iter();
-        let renamed = renamed.filter(|other| other.app == queue.app && queue.site.is_none());
+        let renamed = self.history.never_beside(&queue.declared()).into_iter();
+        let renamed = renamed.filter(|other| other.app == queue.app && !lacks_subscription(queue));
+        let renamed = renamed.map(|other| Group { site: queue.site.clone(), ..other.clone() });
         let sharing = sharing.map(|(other, _)| other);
         // The others wait for this answer, so a group that is down must not hold it up.
         let serves = |other: &&Group| is_declared(other) && !routes.serving(other).is_empty();
-        let serving = sharing.clone().find(serves);
-        serving.or_else(|| sharing.chain(renamed).find(|other| is_declared(other)))
+        let serving = sharing.clone().find(serves).cloned();
+        serving.or_else(|| sharing.cloned().chain(renamed).find(is_declared))
     }
 
     /// Asks the inbox of `queue` which messages it lacks, if a node can be asked.
     fn question(&self, queue: &Group, about: FromLog, cx: LogContext<'_>) -> Option<Action> {
         let inbox = self.subscribers.get(queue)?.position.inbox.clone();
         let log = FromLog { inbox, question: Some(queue.clone()), ..about };
-        question(self.id, self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
+        question(self.id, &self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
     }
 
     /// Asks for the heads of `queue`, if it has any and a node can be asked.
