@@ -40,12 +40,20 @@ pub fn receiver_warnings<'a>(
             let is_heir = |(name, heir): &(&LocalName, &Receiver<'_>)| {
                 lost.iter().all(|one| takes(Some(heir), one) && !takes(previous.get(*name), one))
             };
-            let heirs: Vec<_> = next.iter().filter(is_heir).collect();
-            let own = heirs.iter().find(|(_, heir)| heir.component == receiver.component);
-            let heir = own.or(heirs.first()).map(|(name, _)| (*name).clone());
+            let leaves = |(name, one): &(&LocalName, &Receiver<'_>)| {
+                lost.iter().any(|it| takes(Some(one), it) && !takes(next.get(*name), it))
+            };
+            let leaving: Vec<_> = previous.iter().filter(leaves).map(|(_, one)| one).collect();
+            // As in a log, a group succeeds another component's only if its own has had none.
+            let succeeds = |heir: &Receiver<'_>, former: &Receiver<'_>| {
+                heir.component == former.component
+                    || leaving.iter().all(|one| one.component != heir.component)
+            };
+            let heirs = next.iter().filter(is_heir).filter(|(_, heir)| succeeds(heir, receiver));
+            let heir = heirs.min_by_key(|(_, heir)| heir.component != receiver.component);
             let loss = LostSubjects {
                 group: &group,
-                heir: heir.map(|name| Group::new(before.name.clone(), name)),
+                heir: heir.map(|(name, _)| Group::new(before.name.clone(), name.clone())),
                 is_removed: successor.is_none(),
                 is_published: !receiver.lost(&continuing, successor).is_empty(),
                 kept: successor.into_iter().flat_map(Receiver::patterns).collect(),
@@ -53,11 +61,14 @@ pub fn receiver_warnings<'a>(
             };
             warnings.push(loss.to_string());
 
-            let sharing = heirs.iter().filter(|(_, heir)| heir.inbox == receiver.inbox);
-            if own.is_none() && receiver.inbox.is_some() && sharing.count() > 1 {
+            if let Some((_, heir)) = heir.filter(|(_, heir)| heir.inbox.is_some())
+                && leaving.iter().filter(|it| it.inbox == heir.inbox && succeeds(heir, it)).count()
+                    > 1
+            {
                 warnings.push(format!(
-                    "several new groups with the inbox of `{group}` take its place. Each skips the messages that \
-                     any removed group has recorded there: rename a group and its component in separate steps"
+                    "the successor of `{group}` also takes the place of another group with that inbox, and skips the \
+                     messages that either has recorded. Unless no message waits or is parked, rename or remove these \
+                     groups and their components in separate steps"
                 ));
             }
         }

@@ -145,8 +145,16 @@ fn groups_that_are_renamed_together_are_told_apart_by_their_components() {
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("`chain/d` takes") && warnings[1].contains("`chain/c` takes"));
 
-    let warnings = changed(&[&a, &b], &[&c, &group("clerk", "e")]);
-    assert!(warnings[1].contains("in separate steps"), "{warnings:?}");
+    // The log gives the messages of `a` to no group that succeeds `b`.
+    let warnings = changed(&[&a, &b], &[&c]);
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].contains("move chain/a TO_GROUP"), "{warnings:?}");
+
+    // Neither the same component nor a new one tells two groups apart.
+    for before in [[&b, &group("clerk", "e")], [&a, &group("office", "e")]] {
+        let warnings = changed(&[before[0], before[1]], &[&c]);
+        assert!(warnings[1].contains("in separate steps"), "{warnings:?}");
+    }
 }
 
 #[test]
