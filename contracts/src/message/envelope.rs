@@ -33,7 +33,7 @@ pub struct FromLog {
     pub retained_from: u64,
     /// Whether a receiver without an inbox can recognize the message by its id. It can't if the message is sent again on purpose.
     pub is_first: bool,
-    /// Like [`Stamp::is_again`](super::Stamp::is_again), whatever `formerly` has. A row on a node's disk keeps its first stamp.
+    /// See [`Stamp::is_again`](super::Stamp::is_again). A row on a node's disk keeps its first stamp.
     pub is_again: bool,
     /// The groups for which the message has waited before. One of them may have handled it, or those of a question.
     pub formerly: Vec<Group>,

@@ -30,8 +30,8 @@ pub struct Stamp {
     pub floor: u64,
     /// The time after which no handler gets it.
     pub deadline: Option<UnixMillis>,
-    /// Whether it may be sent again on purpose: to an inbox that has lost it, or for an operator. Not set if a former
-    /// group may have handled it.
+    /// Whether it is to be handled even if a removed group has recorded it. It may be sent again on purpose, or have been
+    /// for both groups.
     pub is_again: bool,
 }
 

@@ -385,13 +385,13 @@ async fn a_renamed_group_does_not_wait_for_another_group_of_its_inbox() {
     becomes(&shop, BOOKS, BOOKED, "a a b").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renamed_group_does_not_inherit_from_the_group_of_another_component() {
-    let mesh = TestMesh::new().await;
-    let named = |group: &str| with_auditor(group, "sales.a", "attempts = 1");
-    let node = alone(&mesh, mesh.node("shop"), named("audit")).await;
-    let apply =
-        async |text: ManifestText| node.apply(&text.write(&mesh, "chain.toml").await).await.ok();
+fn audited_by(group: &str) -> ManifestText {
+    with_auditor(group, "sales.a", "attempts = 1")
+}
+
+/// Starts a node whose books have handled `b`, while that is parked for the group `audit` with the same inbox.
+async fn park_for_the_audit(mesh: &TestMesh) -> TestNode {
+    let node = alone(mesh, mesh.node("shop"), audited_by("audit")).await;
 
     // Only the audit is refused: its stream is recorded before its handler runs.
     sell(&node, &["a"]).await;
@@ -407,11 +407,35 @@ async fn a_renamed_group_does_not_inherit_from_the_group_of_another_component() 
     prints(&node, &["outbox", "parked"], "chain/audit", true).await;
     becomes(&node, BOOKS, BOOKED, "a a b").await;
     sql(&node, BOOKS, "DROP TRIGGER refuse").await.ok();
+    node
+}
 
-    apply(named("review")).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_wait_for_a_move_if_two_groups_could_be_the_former_name() {
+    let mesh = TestMesh::new().await;
+    let node = park_for_the_audit(&mesh).await;
+    let text = audited_by("review").with("group = \"books\"", "group = \"ledger\"");
+    let text = text.with("[component.auditor]", "[component.reviewer]");
+    let text = text.with("component = \"auditor\"", "component = \"reviewer\"");
+    let applied = node.apply(&text.write(&mesh, "chain.toml").await).await;
+    assert_has(&format!("{applied:?}"), "outbox move chain/audit TO_GROUP");
+    applied.ok();
+
+    outbox(&node, &["move", "chain/audit", "chain/review"]).await.ok();
+    becomes(&node, BOOKS, BOOKED, "a a b b").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_group_does_not_inherit_from_the_group_of_another_component() {
+    let mesh = TestMesh::new().await;
+    let node = park_for_the_audit(&mesh).await;
+    let apply =
+        async |text: ManifestText| node.apply(&text.write(&mesh, "chain.toml").await).await.ok();
+
+    apply(audited_by("review")).await;
     prints(&node, &["outbox", "parked"], "chain/review", true).await;
     let books = format!("[[subscribe]]\ncomponent = \"office\"\ngroup = \"books\"\n{SUBSCRIPTION}");
-    apply(named("review").with(&books, "")).await;
+    apply(audited_by("review").with(&books, "")).await;
     outbox(&node, &["retry", "chain/review"]).await.ok();
     becomes(&node, BOOKS, BOOKED, "a a b b").await;
 }

@@ -40,16 +40,18 @@ pub fn receiver_warnings<'a>(
             let is_heir = |(name, heir): &(&LocalName, &Receiver<'_>)| {
                 lost.iter().all(|one| takes(Some(heir), one) && !takes(previous.get(*name), one))
             };
-            let leaves = |(name, one): &(&LocalName, &Receiver<'_>)| {
-                lost.iter().any(|it| takes(Some(one), it) && !takes(next.get(*name), it))
+            let is_rival = |(other, one): &(&LocalName, &Receiver<'_>)| {
+                *other != name
+                    && lost.iter().any(|it| takes(Some(one), it) && !takes(next.get(*other), it))
             };
-            let leaving: Vec<_> = previous.iter().filter(leaves).map(|(_, one)| one).collect();
-            // As in a log, a group succeeds another component's only if its own has had none.
-            let succeeds = |heir: &Receiver<'_>, former: &Receiver<'_>| {
-                heir.component == former.component
-                    || leaving.iter().all(|one| one.component != heir.component)
+            let rivals: Vec<_> = previous.iter().filter(is_rival).collect();
+            // As in a log, only the component tells which of several groups an heir succeeds.
+            let succeeds = |(_, heir): &(&LocalName, &Receiver<'_>)| {
+                rivals.iter().all(|(_, rival)| {
+                    heir.component == receiver.component && heir.component != rival.component
+                })
             };
-            let heirs = next.iter().filter(is_heir).filter(|(_, heir)| succeeds(heir, receiver));
+            let heirs = next.iter().filter(is_heir).filter(succeeds);
             let heir = heirs.min_by_key(|(_, heir)| heir.component != receiver.component);
             let loss = LostSubjects {
                 group: &group,
@@ -60,17 +62,6 @@ pub fn receiver_warnings<'a>(
                 lost: &lost,
             };
             warnings.push(loss.to_string());
-
-            if let Some((_, heir)) = heir.filter(|(_, heir)| heir.inbox.is_some())
-                && leaving.iter().filter(|it| it.inbox == heir.inbox && succeeds(heir, it)).count()
-                    > 1
-            {
-                warnings.push(format!(
-                    "the successor of `{group}` also takes the place of another group with that inbox, and skips the \
-                     messages that either has recorded. Unless no message waits or is parked, rename or remove these \
-                     groups and their components in separate steps"
-                ));
-            }
         }
         if let Some(successor) = successor {
             warnings.extend(left_sites(&group, receiver, successor));

@@ -1,7 +1,8 @@
 //! The subscriptions that a log has seen. They tell a message that has lost its subscriber from one that never had any.
 //!
 //! Each change of the subscriptions begins a *generation*. A group *succeeds* another for a subject if it has begun to take
-//! the subject since the other one stopped, unless its component has had a group of its own beside that one.
+//! the subject since the other one stopped, unless a third group of its app could equally be its former name. It is never a
+//! guess: an inbox would skip the messages that the wrong one has recorded.
 
 use std::collections::BTreeSet;
 
@@ -168,14 +169,25 @@ impl History {
 
     /// Whether `later` succeeds `former` for `subject`.
     pub(super) fn succeeds(&self, later: &Group, former: &Group, subject: &Subject) -> bool {
-        let component = |group| self.of(group, subject).last().and_then(|it| it.component.as_ref());
-        let is_own = |group| component(group).is_some_and(|it| Some(it) == component(later));
-        let has_own_predecessor = || {
-            let groups = self.entries.iter().map(|entry| &entry.group);
-            let mut own = groups.filter(|it| is_own(it) && self.follows(later, it, subject));
-            own.any(|other| !self.never_beside(former).contains(other))
+        let component = |group: &Group| {
+            let own = |it: &&Entry| it.group == *group && it.pattern.matches(subject);
+            self.entries.iter().rfind(own).and_then(|entry| entry.component.as_ref())
         };
-        self.follows(later, former, subject) && (is_own(former) || !has_own_predecessor())
+        let is_own =
+            |group: &Group| component(group).is_some_and(|it| Some(it) == component(later));
+        let is_rival = |other: &Group| {
+            let is_as_recent = self.stopped(other, subject) >= self.stopped(former, subject);
+            let has_claim = match (is_own(former), is_own(other)) {
+                (false, true) => true,
+                (true, false) => false,
+                _ => is_as_recent,
+            };
+            has_claim && !self.never_beside(former).contains(other)
+        };
+        let groups = self.entries.iter().map(|entry| &entry.group);
+        let mut others = groups.filter(|it| *it != former && it.app == later.app);
+        self.follows(later, former, subject)
+            && !others.any(|other| self.follows(later, other, subject) && is_rival(other))
     }
 
     /// Whether `later` has begun to take `subject` since `former` stopped.
@@ -215,6 +227,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     /// The history of `steps`, each a list of `GROUP:PATTERN`.
@@ -262,17 +276,34 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_are_renamed_together_succeed_those_of_their_components() {
+    fn a_group_succeeds_one_of_several_only_if_their_components_tell_which() {
         let (subject, pattern) = ("sales".parse().unwrap(), "sales".parse().unwrap());
-        let [a, b, a2, b2] = ["x/a", "x/b", "x/a2", "x/b2"].map(|it| it.parse::<Group>().unwrap());
-        let components = ["x/a", "x/b"].map(|it| it.parse::<ComponentId>().unwrap());
-        let mut history = History::default();
-        for groups in [[&a, &b], [&a2, &b2]] {
-            history.update(groups.map(|group| (group, &pattern)).into());
-            history.update_components(|group| components.get(usize::from(group == groups[1])));
+        // Each step lists `GROUP:COMPONENT`.
+        for (steps, predecessors) in [
+            (&["a:x b:y", "new:x other:y"][..], "a"),
+            (&["a:x b:y", "new:x"], "a"),
+            (&["a:x b:y", "new:z"], ""),
+            (&["a:x b:x", "new:x other:x"], ""),
+            (&["a:x b:x", "b:x", "new:x"], "b"),
+            (&["a:x b:y", "b:y", "new:z"], "b"),
+            (&["a:x", "b:y", "new:z"], "a b"),
+        ] {
+            let mut history = History::default();
+            for step in steps {
+                let pairs = step.split(' ').map(|pair| pair.split_once(':').unwrap());
+                let in_app = |name| format!("app/{name}");
+                let all: BTreeMap<Group, ComponentId> = pairs
+                    .map(|(group, it)| {
+                        (in_app(group).parse().unwrap(), in_app(it).parse().unwrap())
+                    })
+                    .collect();
+                history.update(all.keys().map(|group| (group, &pattern)).collect());
+                history.update_components(|group| all.get(group));
+            }
+            let found = history.predecessors(&"app/new".parse().unwrap(), &subject);
+            let found: Vec<String> = found.iter().map(|group| group.name.to_string()).collect();
+            assert_eq!(found.join(" "), predecessors, "{steps:?}");
         }
-        assert_eq!(Vec::from_iter(history.predecessors(&a2, &subject)), [&a]);
-        assert_eq!(Vec::from_iter(history.predecessors(&b2, &subject)), [&b]);
     }
 
     #[test]

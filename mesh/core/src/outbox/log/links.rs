@@ -48,7 +48,7 @@ pub(super) struct Link {
     pub(super) is_copied: bool,
     /// See [`FromLog::is_first`].
     pub(super) is_first: bool,
-    /// See [`FromLog::is_again`].
+    /// See [`Stamp::is_again`].
     pub(super) is_again: bool,
     /// Whether only this run of this node can have sent it, and no bundle has carried it.
     pub(super) is_unsent: bool,
@@ -115,9 +115,7 @@ impl Link {
 
     pub(super) fn stamp(&self) -> Stamp {
         let deadline = self.details.as_ref().and_then(|details| details.deadline);
-        // A bundle can't name the former groups, so the inbox must look under those that it knows.
-        let is_again = self.is_again && self.formerly().is_empty();
-        Stamp { id: self.key.id(), floor: self.floor, deadline, is_again }
+        Stamp { id: self.key.id(), floor: self.floor, deadline, is_again: self.is_again }
     }
 
     fn formerly(&self) -> &[Group] {

@@ -153,7 +153,7 @@ fn groups_that_are_renamed_together_are_told_apart_by_their_components() {
     // Neither the same component nor a new one tells two groups apart.
     for before in [[&b, &group("clerk", "e")], [&a, &group("office", "e")]] {
         let warnings = changed(&[before[0], before[1]], &[&c]);
-        assert!(warnings[1].contains("in separate steps"), "{warnings:?}");
+        assert!(warnings.len() == 2 && warnings.iter().all(|one| one.contains("TO_GROUP")));
     }
 }
 

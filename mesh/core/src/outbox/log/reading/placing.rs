@@ -107,16 +107,16 @@ impl Outbox {
             let is_of_node = log.is_on_node()
                 || (writer.len() == WRITER_DIGITS
                     && writer.bytes().all(|byte| byte.is_ascii_hexdigit()));
+            let formerly =
+                if is_unsent { Vec::new() } else { log.stand_ins(row, &checked.subject, queue) };
             let kind = Kind {
                 is_copied,
                 is_partial: false,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
-                is_again: is_again(progress),
-                formerly: if is_unsent {
-                    Vec::new()
-                } else {
-                    log.stand_ins(row, &checked.subject, queue)
-                },
+                // A bundle can't name the former groups, so the inbox must look under those that it knows.
+                is_again: (is_again(progress) && (!is_copied || formerly.is_empty()))
+                    || log.has_other_result(row, queue, &formerly),
+                formerly,
                 since: if copies_all { 0 } else { progress.since },
             };
             sorted.entry(kind).or_default().push(queue.clone());
@@ -144,8 +144,8 @@ impl Outbox {
         let taken = OutboxTime(cx.time.0.saturating_sub(age));
         let groups: BTreeSet<Group> = queues.iter().cloned().collect();
         let link = link_of(log, row, checked, first, cx);
-        let mut link =
-            Link { is_copied: kind.is_copied, is_first: kind.is_first, is_unsent, ..link };
+        let Kind { is_copied, is_first, is_again, .. } = kind;
+        let mut link = Link { is_copied, is_first, is_again, is_unsent, ..link };
         if !kind.formerly.is_empty() {
             link.details.get_or_insert_default().formerly = kind.formerly;
         }
@@ -394,7 +394,7 @@ fn link_of(
         is_on_node: log.is_on_node(),
         is_copied: false,
         is_first: false,
-        is_again: is_again(progress),
+        is_again: false,
         is_unsent: false,
         was_sent: false,
         is_first_copy: false,

@@ -144,6 +144,16 @@ impl Log {
         groups
     }
 
+    /// Whether `row` was handled by a removed group that is none of the `stand_ins` of `queue`. Their inbox may take it for one.
+    pub(super) fn has_other_result(&self, row: &Row, queue: &Group, stand_ins: &[Group]) -> bool {
+        row.progress.iter().any(|(group, progress)| {
+            progress.state == State::Handled
+                && group.app == queue.app
+                && !stand_ins.contains(group)
+                && !self.history.is_current(&group.declared())
+        })
+    }
+
     /// Hands a message that waits in `from` to the queues `to`.
     pub(in crate::outbox::log) fn hand_over(
         &mut self,
