@@ -175,11 +175,22 @@ impl History {
         };
         let is_own =
             |group: &Group| component(group).is_some_and(|it| Some(it) == component(later));
+        // One change has replaced it with `later`, and its own component has no new group.
+        let is_renamed = |group: &Group| {
+            let stopped = self.stopped(group, subject);
+            let mut heirs = self.entries.iter().map(|entry| &entry.group);
+            self.of(later, subject).any(|entry| Some(entry.since) == stopped)
+                && !heirs
+                    .any(|it| component(it) == component(group) && self.follows(it, group, subject))
+        };
         let is_rival = |other: &Group| {
             let is_as_recent = self.stopped(other, subject) >= self.stopped(former, subject);
             let has_claim = match (is_own(former), is_own(other)) {
-                (false, true) => true,
-                (true, false) => false,
+                (false, true) => is_as_recent || !is_renamed(former),
+                (true, false) => {
+                    self.stopped(other, subject) > self.stopped(former, subject)
+                        && is_renamed(other)
+                }
                 _ => is_as_recent,
             };
             has_claim && !self.never_beside(former).contains(other)
@@ -286,6 +297,8 @@ mod tests {
             (&["a:x b:x", "new:x other:x"], ""),
             (&["a:x b:x", "b:x", "new:x"], "b"),
             (&["a:x b:y", "b:y", "new:z"], "b"),
+            (&["a:x b:y", "b:y", "new:x"], "b"),
+            (&["a:x b:y", "b:y", "new:x other:y"], "a"),
             (&["a:x", "b:y", "new:z"], "a b"),
         ] {
             let mut history = History::default();
