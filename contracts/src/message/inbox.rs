@@ -9,7 +9,7 @@
 //!
 //! `wattle_inbox_groups` has each group that has recorded a message, with the groups that were declared beside it. A removed
 //! group that was never beside a present one is its former name, unless that one's component then had another group that is
-//! gone too. A sender can't always tell that, since it may have been restored, or be behind an air gap.
+//! gone too. A sender can't always tell that, since it may have been restored.
 
 use std::collections::BTreeMap;
 

@@ -3,9 +3,10 @@
 //! A delivery numbers its messages by the node that holds them, which changes in a failover. The stable id therefore
 //! travels in front of the body.
 
-use super::MessageId;
+use super::{Group, MessageId};
 use crate::id::{ComponentId, Digest, NodeId};
 use crate::trust::UnixMillis;
+use crate::wire;
 
 /// The prefix of a stamped or escaped body. Its bytes are random.
 pub(super) const MAGIC: &[u8] = b"\xf7\x9c\x1e\xa4\x03\xd8\x6b\x52\xe1\x90\x3f\xbc\x47\x0a\x85\xce";
@@ -14,6 +15,8 @@ const STAMPED: u8 = 1;
 pub(super) const ENVELOPE: u8 = 2;
 /// Only messages for one site have a deadline, and those need 0.4 on all nodes.
 const WITH_DEADLINE: u8 = 3;
+/// Precedes a stamp. It is written only if all nodes run 0.4.
+const FORMER_GROUPS: u8 = 4;
 
 /// The bit of a floor that carries [`Stamp::is_again`]. No sequence has it, and a node of 0.3 ignores a floor above the sequence.
 const AGAIN: u64 = 1 << 63;
@@ -60,6 +63,22 @@ impl Stamp {
         [MAGIC, &head, self.id.publisher.as_bytes(), &sequence, &floor, body].concat()
     }
 
+    /// Puts [`FromLog::formerly`](super::FromLog::formerly) in front of a stamped body, for a bundle, which has no envelopes.
+    pub fn wrap_formers(formers: &[Group], stamped: Vec<u8>) -> Vec<u8> {
+        match wire::encode(&formers) {
+            Ok(own) if !formers.is_empty() => [MAGIC, &[FORMER_GROUPS], &own, &stamped].concat(),
+            _ => stamped,
+        }
+    }
+
+    /// Splits a body into the groups of [`Stamp::wrap_formers`], if it has any, and the rest.
+    pub fn split_formers(body: &[u8]) -> (Vec<Group>, &[u8]) {
+        let Some([FORMER_GROUPS, rest @ ..]) = body.strip_prefix(MAGIC) else {
+            return (Vec::new(), body);
+        };
+        wire::decode_first(rest).unwrap_or((Vec::new(), body))
+    }
+
     /// Prepares a body without a stamp, so that its publisher can't forge one.
     pub fn escape(body: Vec<u8>) -> Vec<u8> {
         if body.starts_with(MAGIC) { [MAGIC, &[ESCAPED], &body].concat() } else { body }
@@ -67,7 +86,7 @@ impl Stamp {
 
     /// Splits a delivered body into its stamp, if it has one, and the body that was published.
     pub fn split(body: &[u8]) -> (Option<Self>, &[u8]) {
-        let parts = match body.strip_prefix(MAGIC) {
+        let parts = match Self::split_formers(body).1.strip_prefix(MAGIC) {
             Some([ESCAPED, rest @ ..]) => Some((None, rest)),
             Some([STAMPED, rest @ ..]) => Self::read(rest, None),
             Some([WITH_DEADLINE, rest @ ..]) => {
@@ -105,6 +124,11 @@ mod tests {
             "07".repeat(32)
         );
         assert_eq!(hex::encode(&stamped), golden);
+        let formers = vec!["chain/books".parse().unwrap()];
+        let stamped = Stamp::wrap_formers(&formers, stamped);
+        assert_eq!(Stamp::split_formers(&stamped).0, formers);
+        assert_eq!(Stamp::split(&stamped), (Some(stamp), &b"tea"[..]));
+
         for length in 0..=stamped.len() {
             let body = &stamped[..length];
             let late = Stamp { deadline: Some(UnixMillis(9)), ..stamp };

@@ -74,6 +74,8 @@ pub struct Arrival {
     pub stamp: Stamp,
     /// Whether it is a row of a log, which can send it again.
     pub is_row: bool,
+    /// The groups that may have handled it in the place of this one.
+    pub formerly: Vec<Group>,
     /// What that log has added for this delivery.
     pub log: Option<FromLog>,
 }
@@ -203,13 +205,15 @@ impl Handling {
     /// The identity and the body of a message from [`Handling::next`], as its publisher gave them.
     pub fn open(&self, id: MessageId, mut body: Vec<u8>) -> (Arrival, Vec<u8>) {
         let (Envelope { log, .. }, stamped) = Envelope::split(&body);
+        let (carried, stamped) = Stamp::split_formers(stamped);
+        let formerly = log.as_ref().map_or(carried, |log| log.formerly.clone());
         let (stamp, published) = Stamp::split(stamped);
         body.drain(..body.len() - published.len());
 
         let is_row = stamp.is_some();
         let stamp =
             stamp.unwrap_or(Stamp { id, floor: self.floor, deadline: None, is_again: false });
-        (Arrival { group: self.group.clone(), stamp, is_row, log }, body)
+        (Arrival { group: self.group.clone(), stamp, is_row, formerly, log }, body)
     }
 
     /// Records that the component has handled its message. Returns what the driver must store,

@@ -23,7 +23,8 @@ pub fn inbox_entry(
     arrival: &Arrival,
     now: UnixMillis,
 ) -> Result<Option<InboxEntry>, CallError> {
-    let Arrival { group, stamp: Stamp { id, floor, deadline, is_again }, is_row, log } = arrival;
+    let Arrival { group, stamp, is_row, formerly, log } = arrival;
+    let Stamp { id, floor, deadline, is_again } = stamp;
     // The routes learn of a new version at another moment. Until both agree, the group's inbox is unknown.
     if !declares(desired, group) {
         let message = format!("the version of its app on this node has no group `{group}`");
@@ -63,7 +64,6 @@ pub fn inbox_entry(
     let asked = log.as_ref().and_then(|log| log.question.as_ref());
     let after: Vec<MessageId> = log.iter().flat_map(|log| log.after.iter()).collect();
     let named = if asked.is_some() { after.as_slice() } else { std::slice::from_ref(id) };
-    let formerly = log.iter().flat_map(|log| &log.formerly);
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
     let declared = subscriptions.map(|it| {
@@ -78,7 +78,10 @@ pub fn inbox_entry(
         floor: as_floor(*floor),
         forget_below: never_again.map(as_floor).filter(|below| *below > 0),
         after: after.iter().map(|earlier| key(asked.unwrap_or(group), *earlier)).collect(),
-        formerly: formerly.flat_map(|former| named.iter().map(|id| key(former, *id))).collect(),
+        formerly: formerly
+            .iter()
+            .flat_map(|former| named.iter().map(|id| key(former, *id)))
+            .collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
         is_late,
     }))
@@ -152,7 +155,13 @@ mod tests {
         let entry = |group: &str, log: Option<FromLog>| {
             let id = MessageId { publisher: NodeId::from_bytes([1; 32]), sequence: 1 };
             let stamp = Stamp { id, floor: 0, deadline: None, is_again: false };
-            let arrival = Arrival { group: group.parse().unwrap(), stamp, is_row: true, log };
+            let arrival = Arrival {
+                group: group.parse().unwrap(),
+                stamp,
+                is_row: true,
+                formerly: Vec::new(),
+                log,
+            };
             inbox_entry(&desired, &component, &arrival, UnixMillis(0)).map_err(|error| error.kind)
         };
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::raw_bytes;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::key::{Purpose, Signature, SigningKey};
-use wattle_contracts::message::{Delivery, Group, MAX_BODY};
+use wattle_contracts::message::{Delivery, Group, MAX_BODY, Stamp};
 use wattle_contracts::wire::{self, WireError};
 
 use super::Stream;
@@ -13,7 +13,7 @@ use crate::outbox::PublishedThrough;
 use crate::rights::Rights;
 
 /// Room for the stamp in front of a body, in bytes.
-pub(super) const MAX_STAMP: usize = 128;
+const MAX_STAMP: usize = 128;
 
 /// Consecutive messages of one stream: one frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +110,7 @@ impl Batch {
         let (signature, body) = frame.split_first_chunk().ok_or(BatchError::Malformed)?;
         let batch: Self = wire::decode_large(body).map_err(|_| BatchError::Malformed)?;
         let Self { signer, stream, pass, messages, .. } = &batch;
-        if messages.iter().any(|message| message.body.len() > MAX_BODY + MAX_STAMP) {
+        if !messages.iter().all(|message| fits(&message.body)) {
             return Err(BatchError::Malformed);
         }
         let is_signed =
@@ -130,4 +130,9 @@ impl Batch {
         let is_publisher = rights.first(self.pass.signer) == self.stream.publisher;
         if is_publisher { Ok(()) } else { Err(BatchError::Forged) }
     }
+}
+
+/// Whether a frame can carry this stamped body.
+pub(super) fn fits(body: &[u8]) -> bool {
+    Stamp::split_formers(body).1.len() <= MAX_BODY + MAX_STAMP
 }

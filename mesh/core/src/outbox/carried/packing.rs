@@ -9,7 +9,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::message::MAX_BODY;
 
-use super::batch::MAX_STAMP;
+use super::batch::fits;
 use super::position::Position;
 use super::{Batch, CarriedMessage, Pass, QueueKey};
 use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, Unfit, cost};
@@ -216,7 +216,7 @@ impl Outbox {
         let has_any = !sequences.is_empty();
         let mut bodies = sequences.into_iter().zip(bodies);
         batch.messages.retain_mut(|message| match bodies.next() {
-            Some((_, Some(body))) if body.len() <= MAX_BODY + MAX_STAMP => {
+            Some((_, Some(body))) if fits(&body) => {
                 message.body = body.into();
                 true
             }

@@ -121,7 +121,9 @@ impl Outbox {
                     continue;
                 }
                 if holds_dropped && let (Some(stamp), body) = Stamp::split(&message.body) {
-                    message.body = Stamp { floor: 0, ..stamp }.wrap(body).into();
+                    let (formers, _) = Stamp::split_formers(&message.body);
+                    let stamped = Stamp { floor: 0, ..stamp }.wrap(body);
+                    message.body = Stamp::wrap_formers(&formers, stamped).into();
                 }
                 let Some(queued) = self.queue_carried(time, &stream, message, router) else {
                     problems.push(IntakeProblem::Full(group));

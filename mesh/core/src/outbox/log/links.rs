@@ -118,7 +118,7 @@ impl Link {
         Stamp { id: self.key.id(), floor: self.floor, deadline, is_again: self.is_again }
     }
 
-    fn formerly(&self) -> &[Group] {
+    pub(super) fn formerly(&self) -> &[Group] {
         self.details.as_ref().map_or(&[], |details| &details.formerly)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, ComponentId, Subject};
-use wattle_contracts::message::{Group, Stamp};
+use wattle_contracts::message::{Group, MessageId, Stamp};
 
 use super::ALL;
 use super::routing::{Checked, formerly};
@@ -113,9 +113,8 @@ impl Outbox {
                 is_copied,
                 is_partial: false,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
-                // A bundle can't name the former groups, so the inbox must look under those that it knows.
-                is_again: (is_again(progress) && (!is_copied || formerly.is_empty()))
-                    || log.has_other_result(row, queue, &formerly),
+                is_again: is_again(progress)
+                    || log.may_mislead((row, &checked.subject), queue, &formerly),
                 formerly,
                 since: if copies_all { 0 } else { progress.since },
             };
@@ -152,7 +151,9 @@ impl Outbox {
 
         let (subject, through) = (&checked.subject, checked.from.through.as_ref());
         let sequence = if kind.is_copied {
-            self.copy((&link.stamp(), kind.is_partial), (row, checked), taken, groups, out)
+            let formers = if cx.routes.all_read_envelopes() { link.formerly() } else { &[] };
+            let body = Stamp::wrap_formers(formers, link.stamp().wrap(&row.body));
+            self.copy((row.key.id(), kind.is_partial), (body, checked), taken, groups, out)
         } else {
             // Only a first delivery from the node's disk takes room from new messages.
             let account = if log.is_on_node() && first.state != State::Again {
@@ -203,16 +204,16 @@ impl Outbox {
     /// Accepts a copy, if the node's disk has room for it.
     fn copy(
         &mut self,
-        (stamp, is_partial): (&Stamp, bool),
-        (row, checked): (&Row, &Checked),
+        (id, is_partial): (MessageId, bool),
+        (body, checked): (Vec<u8>, &Checked),
         taken: OutboxTime,
         groups: BTreeSet<Group>,
         out: &mut LogOutput,
     ) -> Option<u64> {
         let through = checked.from.through.clone();
-        let relayed = Some(if is_partial { partial_id(stamp.id) } else { stamp.id });
+        let relayed = Some(if is_partial { partial_id(id) } else { id });
         let through = through.map(|through| PublishedThrough { relayed, ..through });
-        let (subject, body) = (checked.subject.clone(), stamp.wrap(&row.body));
+        let subject = checked.subject.clone();
         let sequence = self.publish(taken, &subject, body.len(), &groups, through.as_ref()).ok()?;
         out.copies.push(CopiedMessage { sequence, subject, body, taken, through, groups });
         Some(sequence)

@@ -144,14 +144,23 @@ impl Log {
         groups
     }
 
-    /// Whether `row` was handled by a removed group that is none of the `stand_ins` of `queue`. Their inbox may take it for one.
-    pub(super) fn has_other_result(&self, row: &Row, queue: &Group, stand_ins: &[Group]) -> bool {
-        row.progress.iter().any(|(group, progress)| {
-            progress.state == State::Handled
-                && group.app == queue.app
-                && !stand_ins.contains(group)
+    /// Whether the inbox of `queue` may take a wrong group for a former name: `row` was also for a removed one that is none of
+    /// its `stand_ins`, or an operator has moved it from one that `queue` does not succeed.
+    pub(super) fn may_mislead(
+        &self,
+        (row, subject): (&Row, &Subject),
+        queue: &Group,
+        stand_ins: &[Group],
+    ) -> bool {
+        let is_removed = |group: &&Group| {
+            group.app == queue.app
+                && !lacks_subscription(group)
                 && !self.history.is_current(&group.declared())
-        })
+        };
+        let is_moved =
+            |from: &Group| !self.history.succeeds(&queue.declared(), &from.declared(), subject);
+        row.progress.keys().filter(is_removed).any(|group| !stand_ins.contains(group))
+            || stand_ins.iter().filter(is_removed).any(is_moved)
     }
 
     /// Hands a message that waits in `from` to the queues `to`.
