@@ -28,6 +28,9 @@ use crate::outbox::{
     cost,
 };
 
+/// Delay before handled copies are settled on disk. Otherwise each would add its pages to the sync of the next message.
+const SETTLE_DELAY: Duration = Duration::from_millis(20);
+
 /// A durable message outside any transaction.
 #[derive(Debug)]
 pub struct NewMessage<'a> {
@@ -284,8 +287,8 @@ impl Outbox {
                 self.detach(sequence, &group);
             }
             let Some(log) = self.logs.open.get_mut(&id) else { continue };
+            log.write_within(if how == Settled::Handled { SETTLE_DELAY } else { Duration::ZERO });
             log.changes.settled.push((group, sequence, how));
-            log.write_within(Duration::ZERO);
             if !names.contains(&log.name) {
                 names.push(log.name.clone());
             }
