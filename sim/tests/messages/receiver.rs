@@ -108,15 +108,21 @@ impl Run {
 
         // Nobody records that a file was copied back by hand.
         if self.rng.random_bool(0.8) {
-            let store = format!("chain/{}", reader.inbox().unwrap()).parse().unwrap();
-            let event = StoreEvent {
-                instance: StoreInstance { store, site: None },
-                incarnation: Default::default(),
-                kind: StoreEventKind::Restored { at: self.wall() },
-            };
-            self.epochs.add(RECEIVER, event);
-            self.review();
+            self.record_restore(reader.inbox().unwrap());
         }
+    }
+
+    pub(crate) fn record_restore(&mut self, store: &str) {
+        let event = StoreEvent {
+            instance: StoreInstance {
+                store: format!("chain/{store}").parse().unwrap(),
+                site: None,
+            },
+            incarnation: Default::default(),
+            kind: StoreEventKind::Restored { at: self.wall() },
+        };
+        self.epochs.add(RECEIVER, event);
+        self.review();
     }
 
     fn restore_receivers_disk(&mut self, length: usize) {

@@ -229,6 +229,7 @@ impl Run {
         } else {
             self.close_log();
             self.shop.database.restore(&mut self.rng);
+            self.record_restore("shop");
             self.open_log();
             BTreeSet::from_iter(self.shop.database.numbers("SELECT number FROM sold"))
         };

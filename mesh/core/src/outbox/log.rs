@@ -67,7 +67,7 @@ pub use self::tables::{
     MessageOutcome, Statements, create_log_tables, outcome_query, read_outcome,
 };
 use super::{
-    Action, GroupStatus, MessageRouter, Outbox, OutboxTime, PublishedFrom, QueueKey, Reach,
+    Action, Epoch, GroupStatus, MessageRouter, Outbox, OutboxTime, PublishedFrom, QueueKey, Reach,
     SitePublishError,
 };
 use crate::desired_state::DesiredState;
@@ -222,6 +222,8 @@ struct Log {
     write_at: Time,
     /// The log's clock minus the outbox's, in milliseconds.
     offset: i64,
+    /// The epoch of the outbox.
+    epoch: Epoch,
     history: History,
     has_new_history: bool,
     /// Whether it has found stored subscriptions, and so was no table of 0.3.
@@ -269,6 +271,9 @@ struct StoredClock {
     time: u64,
     node: NodeId,
     node_time: OutboxTime,
+    /// The first sequence of that node's [`Epoch`], which changes when it is restored.
+    #[serde(default)]
+    epoch: u64,
 }
 
 /// The SQL providers that are the outbox of a messaging provider, in any version that a node may run.
@@ -313,7 +318,7 @@ impl Outbox {
     pub fn open_log(&mut self, name: LogName) -> LogId {
         self.logs.opened += 1;
         let id = LogId(self.logs.opened);
-        self.logs.open.insert(id, Log::new(id, name));
+        self.logs.open.insert(id, Log::new(id, name, Epoch::of(self.next)));
         id
     }
 
@@ -523,7 +528,7 @@ impl Outbox {
             log.jobs.iter().for_each(|job| self.logs.orders.interrupted(job));
             self.unlink_all(log);
             let Log { on_node, resets, changes, .. } =
-                std::mem::replace(log, Log::new(log.id, log.name.clone()));
+                std::mem::replace(log, Log::new(log.id, log.name.clone(), log.epoch));
             log.on_node = on_node;
             log.resets = resets + 1;
             let settle = |(group, sequence, how)| Action::Settle { group, sequence, how };
@@ -544,8 +549,10 @@ impl Outbox {
         }
 
         log.clocks = Some(vec![clock]);
+        let mut is_from_backup = false;
         if let Some(clock) = stored::<StoredClock>(&values, CLOCK) {
             let is_own = clock.node == cx.routes.router().me;
+            is_from_backup = is_own && Epoch::of(clock.epoch) != log.epoch;
             let passed = if is_own { cx.time.0.saturating_sub(clock.node_time.0) } else { 0 };
             log.offset = clock.time.saturating_add(passed).wrapping_sub(cx.time.0).cast_signed();
         }
@@ -561,6 +568,9 @@ impl Outbox {
             }
         }
 
+        if is_from_backup {
+            log.was_restored();
+        }
         log.plan_reclaim();
         self.review(log, cx, out);
     }
@@ -573,6 +583,7 @@ impl Outbox {
         log.inboxes.update(cx);
         self.review_loading(log, cx, out);
         log.follow_formers();
+        log.review_lineage(cx);
         log.review_probes(cx);
         log.review_trips(cx);
         if log.awaits_upgrade && cx.routes.all_read_envelopes() {
@@ -592,7 +603,7 @@ impl Outbox {
 }
 
 impl Log {
-    fn new(id: LogId, name: LogName) -> Self {
+    fn new(id: LogId, name: LogName, epoch: Epoch) -> Self {
         Self {
             id,
             name,
@@ -609,6 +620,7 @@ impl Log {
             write_within: None,
             write_at: Time::NEVER,
             offset: 0,
+            epoch,
             history: History::default(),
             has_new_history: false,
             has_run_before: false,
@@ -671,7 +683,8 @@ impl Log {
         }
 
         let time = self.clock(cx.time);
-        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time };
+        let epoch = *self.epoch.sequences().start();
+        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time, epoch };
         let clock = text(&clock);
         if let Some(clocks) = &mut self.clocks {
             clocks.push(Some(clock.clone()));

@@ -256,6 +256,27 @@ impl Log {
         }
     }
 
+    /// Notices that the store of this log was restored, or has another history.
+    pub(super) fn review_lineage(&mut self, cx: LogContext<'_>) {
+        let mut own = cx.epochs.fingerprints().filter(|(it, _)| it.store == self.name.store);
+        let own = own.find(|(it, _)| it.is_used_by(cx.desired.labels()));
+        if let Some((_, lineage)) = own.filter(|(_, it)| *it != self.history.lineage) {
+            self.history.lineage = lineage;
+            self.has_new_history = true;
+            self.was_restored();
+        }
+    }
+
+    /// Has all inboxes checked. A catch-up since the backup may have sent the heads again, but not all that they vouch for.
+    pub(super) fn was_restored(&mut self) {
+        self.write_within(RESULT_DELAY);
+        for one in self.subscribers.values_mut().filter(|one| !one.position.heads().is_empty()) {
+            let inbox = one.position.inbox.clone();
+            one.has_new_position |= one.position.acknowledged_unchecked(inbox.as_deref());
+            one.probe.request();
+        }
+    }
+
     /// Plans a probe for each queue whose subscriber or inbox may have been restored.
     pub(super) fn review_probes(&mut self, cx: LogContext<'_>) {
         let with_heads =

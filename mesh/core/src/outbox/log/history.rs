@@ -19,6 +19,8 @@ const MAX_ENDED: usize = 1024;
 pub(super) struct History {
     generation: u64,
     entries: Vec<Entry>,
+    /// A number that changes when the store of the log is restored.
+    pub(super) lineage: u64,
 }
 
 /// One pattern of one group.
