@@ -79,6 +79,12 @@ impl Stamp {
         wire::decode_first(rest).unwrap_or((Vec::new(), body))
     }
 
+    /// Undoes [`Stamp::wrap_formers`]. A node of 0.3 would pass the groups and the stamp to its handler.
+    pub fn remove_formers(body: &mut Vec<u8>) {
+        let own = body.len() - Self::split_formers(body).1.len();
+        body.drain(..own);
+    }
+
     /// Prepares a body without a stamp, so that its publisher can't forge one.
     pub fn escape(body: Vec<u8>) -> Vec<u8> {
         if body.starts_with(MAGIC) { [MAGIC, &[ESCAPED], &body].concat() } else { body }

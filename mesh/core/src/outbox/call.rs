@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wattle_contracts::call::{CallHeader, CallRoute, Encoding, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
-use wattle_contracts::message::Delivery;
+use wattle_contracts::message::{Delivery, Stamp};
 
 use super::Sending;
 
@@ -56,6 +56,10 @@ impl Sending {
             (first, floor) = (origin.publisher, origin.floor);
             messages.iter_mut().zip(&origin.sequences).for_each(|(one, theirs)| one.0 = *theirs);
         }
+        // The node may have joined, or gone back to 0.3, since the messages were stored.
+        if self.envelopes.is_empty() {
+            messages.iter_mut().for_each(|(_, body)| Stamp::remove_formers(body));
+        }
         for ((_, body), envelope) in messages.iter_mut().zip(&self.envelopes) {
             *body = envelope.wrap(std::mem::take(body));
         }
@@ -68,5 +72,36 @@ impl Sending {
             messages,
             proof: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::message::{Envelope, MessageId};
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_reads_envelopes_gets_former_groups() {
+        let node = NodeId::from_bytes([1; 32]);
+        let id = MessageId { publisher: node, sequence: 1 };
+        let stamped = Stamp { id, floor: 0, deadline: None, is_again: false }.wrap(b"tea");
+        let stored = Stamp::wrap_formers(&["chain/books".parse().unwrap()], stamped.clone());
+        let delivered = |envelopes| {
+            let sending = Sending {
+                group: "chain/ledger".parse().unwrap(),
+                node,
+                subject: "sales.new".parse().unwrap(),
+                sequences: vec![1],
+                floor: 0,
+                on_behalf: None,
+                envelopes,
+                asks: None,
+            };
+            sending.delivery(node, node, vec![(1, stored.clone())]).messages
+        };
+
+        assert_eq!(delivered(Vec::new()), [(1, stamped)]);
+        assert_eq!(delivered(vec![Envelope::default()]), [(1, stored.clone())]);
     }
 }

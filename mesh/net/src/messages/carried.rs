@@ -7,10 +7,11 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::{sleep, timeout};
 use wattle_contracts::bundle::Holding;
 use wattle_contracts::id::CellName;
+use wattle_contracts::message::Stamp;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::{
     Action, Batch, BatchError, CarriedMessage, CarriedQuestion, Intake, IntakeProblem, Order,
-    PackRequest, Packing, Refused, SendOutcome, Settled,
+    PackRequest, Packing, Refused, Routes as _, SendOutcome, Settled,
 };
 
 use super::changes::DROP_BATCH;
@@ -122,7 +123,11 @@ impl Messenger {
         let draft = self.outbox().0.next_frame(packing, &mut actions);
         self.store_all(actions, false).await?;
         let Some(draft) = draft else { return Ok(None) };
-        let bodies = self.inner.store.bodies(draft.sequences()).await?;
+        let mut bodies = self.inner.store.bodies(draft.sequences()).await?;
+        // A node of 0.3 may have become known since the messages were stored.
+        if !self.reach().all_read_envelopes() {
+            bodies.iter_mut().flatten().for_each(Stamp::remove_formers);
+        }
         let mut actions = Vec::new();
         let batch = self.outbox().0.finish_frame(packing, draft, bodies, &mut actions);
         self.store_all(actions, false).await?;
