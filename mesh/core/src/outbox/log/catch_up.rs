@@ -12,7 +12,7 @@ use wattle_contracts::message::{DeliveryStop, Envelope, FromLog, Group, MessageI
 use wattle_contracts::wire::reasons::Reason;
 
 use super::jobs::{Job, Purpose};
-use super::position::{Bookmarks, is_bookmark};
+use super::position::{Bookmarks, is_bookmark, is_made_up};
 use super::store::{Changes, Progress, Row, RowKey, State};
 use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes, lacks_subscription};
 use crate::outbox::inbox_entry::inbox_name;
@@ -168,9 +168,18 @@ impl CatchUp {
         let since = log.clock(cx.time);
         match handled.map(|progress| (row.key.clone(), Progress { since, ..progress.clone() })) {
             Some(candidate) if self.can_ask => self.candidates.push(candidate),
-            Some(candidate) => self.reopen(candidate, &mut log.changes),
-            None => {}
+            Some(candidate) if self.may_send_unasked(row, log, cx) => {
+                self.reopen(candidate, &mut log.changes);
+            }
+            _ => {}
         }
+    }
+
+    /// Unless the inbox has lost something, a row may only go where that inbox will recognize it.
+    fn may_send_unasked(&self, row: &Row, log: &Log, cx: LogContext<'_>) -> bool {
+        let inbox = |queue: &Group| log.subscribers.get(queue).map(|one| &one.position.inbox);
+        !self.lacking.iter().all(is_made_up)
+            || log.takers(row, None, cx).iter().any(|taker| inbox(taker) == inbox(&self.queue))
     }
 
     fn reopen(&mut self, (key, handled): (RowKey, Progress), changes: &mut Changes) {

@@ -170,7 +170,12 @@ impl Log {
     }
 
     /// The queues of `group` that subscribe to `row`; of any group without one.
-    fn takers(&self, row: &Row, group: Option<&Group>, cx: LogContext<'_>) -> Vec<Group> {
+    pub(super) fn takers(
+        &self,
+        row: &Row,
+        group: Option<&Group>,
+        cx: LogContext<'_>,
+    ) -> Vec<Group> {
         let recipients = self.check(row, cx).and_then(|checked| checked.recipients(cx).ok());
         let recipients = recipients.into_iter().flatten();
         recipients.filter(|queue| group.is_none_or(|group| group.includes(queue))).collect()

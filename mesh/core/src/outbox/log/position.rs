@@ -101,6 +101,11 @@ pub(super) fn is_bookmark(head: &MessageId) -> bool {
     head.publisher.as_bytes().starts_with(BOOKMARK)
 }
 
+/// Whether a head is one that no inbox has. That an inbox lacks it proves no loss.
+pub(super) fn is_made_up(head: &MessageId) -> bool {
+    head.publisher == bookmark_publisher([0; 32])
+}
+
 impl Position {
     /// The messages that the subscriber's present inbox must have.
     pub(super) fn heads(&self) -> &[MessageId] {
@@ -139,7 +144,7 @@ impl Position {
 
         // A catch-up that is under way may have passed the message, and must not remove its head. So each has a new one.
         let publisher = bookmark_publisher([0; 32]);
-        let after = self.heads.iter().copied().filter(|head| head.publisher == publisher).collect();
+        let after = self.heads.iter().copied().filter(is_made_up).collect();
         let replacing = FromLog { inbox: self.inbox.clone(), after, ..FromLog::default() };
         self.acknowledged(MessageId { publisher, sequence: self.rank }, &replacing)
     }
