@@ -77,7 +77,7 @@ pub use self::carried::{
     Batch, BatchError, CarriedMessage, Draft, Gap, Intake, IntakeProblem, OnBehalf, Origin,
     PackRequest, Packing, Pass, Stream, StreamRow,
 };
-use self::carried::{Carried, QueueKey};
+use self::carried::{Carried, QueueKey, Unhandled};
 use self::copies::Copies;
 pub use self::directory::SiteDirectory;
 pub use self::epoch::Epoch;
@@ -88,11 +88,11 @@ pub use self::later::{LaterQueue, LaterStep};
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::log::Logs;
 pub use self::log::{
-    Accepted, Bodies, BodyQuery, CarriedQuestion, CopiedMessage, LogContext, LogEntries, LogId,
-    LogName, LogOutput, LogSession, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply,
-    NodeTask, NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements,
-    Ticket, create_log_tables, has_row, is_log_holding, log_stores, logged_providers,
-    outcome_query, read_outcome,
+    Accepted, Bodies, BodyQuery, CopiedMessage, Inquiry, LogContext, LogEntries, LogId, LogName,
+    LogOutput, LogSession, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply, NodeTask,
+    NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements, Ticket,
+    create_log_tables, has_row, log_stores, logged_providers, outcome_query, read_outcome,
+    relayed_log_holdings,
 };
 pub use self::outbox_call::{
     OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,
@@ -170,7 +170,7 @@ pub struct StoredGroup {
 pub enum Action {
     /// Send these messages, and report the result to [`Outbox::outcome`].
     Deliver(Sending),
-    /// Store that a group is done with a message, then call [`Outbox::settled`].
+    /// Store [`Outbox::rows_before_settling`] and that a group is done with a message, then call [`Outbox::settled`].
     Settle {
         /// The group.
         group: Group,
@@ -464,6 +464,11 @@ impl Outbox {
         let Some(queue) = self.queues.get_mut(&key) else { return };
         let first_action = actions.len();
         queue.outcome(now, sending, outcome.clone(), &self.config, random, actions);
+        for action in actions.iter().skip(first_action) {
+            if let Action::Settle { group, sequence, how: Settled::Handled } = action {
+                self.carried.take_back(group, *sequence);
+            }
+        }
         if let SendOutcome::Answered(reply) = outcome
             && self.log_reply(sending, &reply)
         {
@@ -485,6 +490,7 @@ impl Outbox {
         // A long queue expires in batches, and the next one need not wait.
         if how == Settled::Expired {
             self.next_check = Time::ZERO;
+            self.carried.give_up(group, sequence, Unhandled::Expired);
         }
         queue.settled(sequence, how, self.next);
         if !is_parked {

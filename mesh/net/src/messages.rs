@@ -83,6 +83,8 @@ struct Inner {
     noted: Mutex<OutboxTime>,
     outbox: Mutex<(Outbox, SmallRng)>,
     inbox: Mutex<Inbox>,
+    /// Keeps an older list of the messages that were given up from overwriting a newer one.
+    stream_writes: tokio::sync::Mutex<()>,
     /// The cached subscriptions, with the records they were built from. Weak, so that the records
     /// can be changed without a copy.
     subscriptions: RwLock<(Weak<RecordSnapshot>, Arc<Subscriptions>)>,
@@ -174,6 +176,7 @@ impl Messenger {
             noted: Mutex::default(),
             outbox: Mutex::new((outbox, SmallRng::from_os_rng())),
             inbox: Mutex::new(inbox),
+            stream_writes: tokio::sync::Mutex::default(),
             subscriptions: RwLock::new((Arc::downgrade(&records), Arc::new(subscriptions))),
             sites: SiteTracker::load(stored.sites.as_deref()),
             wake: Notify::new(),

@@ -11,6 +11,7 @@ mod each_side;
 mod error;
 mod exchanges;
 mod files;
+mod inbox_checks;
 mod journal;
 mod logs;
 mod messages;

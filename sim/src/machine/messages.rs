@@ -358,13 +358,14 @@ impl Machine {
         self.write_settled(settled, cx);
     }
 
-    fn write_settled(&self, settled: Vec<Settling>, cx: &mut Cx<'_>) {
+    fn write_settled(&mut self, settled: Vec<Settling>, cx: &mut Cx<'_>) {
         if settled.is_empty() {
             return;
         }
         let op =
             |(group, sequence, how): &Settling| Op::Settle(group.clone(), *sequence, how.clone());
-        let ops = settled.iter().map(op).collect();
+        let rows = self.messages.outbox.rows_before_settling(&settled).into_iter().map(Op::Stream);
+        let ops = rows.chain(settled.iter().map(op)).collect();
         cx.out.push(Effect::Write { ops, then: Then::Settled(settled) });
     }
 

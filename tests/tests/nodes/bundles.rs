@@ -1,6 +1,7 @@
 //! An office and a ship that can't reach each other, and the stick between them.
 
 mod bad_input;
+mod catch_up;
 mod certificates;
 mod journal;
 mod messages;

@@ -13,11 +13,12 @@
 
 mod batch;
 mod gap;
+mod given_up;
 mod packing;
 mod position;
 mod taking;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,8 @@ use wattle_contracts::wire;
 
 pub use self::batch::{Batch, BatchError, CarriedMessage, Pass};
 pub use self::gap::Gap;
+use self::given_up::GivenUp;
+pub(super) use self::given_up::Unhandled;
 pub use self::packing::{Draft, PackRequest, Packing};
 pub(super) use self::position::is_parked_across_gap;
 pub use self::taking::{Intake, IntakeProblem};
@@ -95,6 +98,7 @@ pub(super) struct Carried {
     /// Those queues, until they have drained, and the queues of carried streams.
     pub(super) crossings: BTreeMap<QueueKey, Crossing>,
     custody: BTreeMap<Stream, Custody>,
+    given_up: BTreeMap<Stream, GivenUp>,
     /// The intakes that are being stored, with the new sequences.
     taking: BTreeMap<Stream, (Custody, Vec<u64>)>,
 }
@@ -130,6 +134,8 @@ struct Custody {
 enum Row {
     Crossing(QueueKey, Crossing),
     Custody(Stream, Custody),
+    /// A node of 0.3 skips it.
+    GivenUp(Stream, GivenUp),
 }
 
 impl fmt::Display for Stream {
@@ -261,6 +267,7 @@ impl Outbox {
         for row in values.into_iter().filter_map(|value| wire::decode(value.as_ref()).ok()) {
             match row {
                 Row::Custody(stream, custody) => _ = self.carried.custody.insert(stream, custody),
+                Row::GivenUp(stream, all) => _ = self.carried.given_up.insert(stream, all),
                 Row::Crossing(key, crossing) => {
                     let queue = self.queues.entry(key.clone()).or_default();
                     if let Some(node) = crossing.node {
@@ -271,6 +278,25 @@ impl Outbox {
                 }
             }
         }
+
+        for (key, queue) in &self.queues {
+            let held = queue.sequences().chain(queue.set_aside());
+            held.for_each(|own| self.carried.take_back(&key.group, own));
+        }
+    }
+
+    /// The other offline sites whose messages this node has passed on to `site`, or to which it has passed on those of `site`.
+    pub fn relayed_sites(&self, site: &CellName, reach: &impl Reach) -> BTreeSet<CellName> {
+        let mut gaps = BTreeMap::new();
+        let mut others = BTreeSet::new();
+        for (Stream { group, .. }, Custody { site: from, .. }) in &self.carried.custody {
+            let gap = gaps.entry(group).or_insert_with(|| reach.gap(group));
+            if let Some(gap) = gap.as_ref().filter(|gap| gap.site == *site || from == site) {
+                others.extend([from.clone(), gap.site.clone()]);
+            }
+        }
+        others.remove(site);
+        others
     }
 
     /// Finds the queues whose subscribers are behind a gap. Their providers get space of their own.

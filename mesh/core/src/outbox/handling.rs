@@ -305,7 +305,7 @@ impl Handling {
     fn memory(&self, sequence: u64, body: &[u8]) -> Memory {
         let (Envelope { settled_from, log }, stamped) = Envelope::split(body);
         match (log, Stamp::split(stamped).0, settled_from) {
-            (Some(log), ..) if log.inbox.is_some() => Memory::InInbox,
+            (Some(log), ..) if log.inbox.is_some() || log.question.is_some() => Memory::InInbox,
             // The sequence of a row changes when its node restarts, and its id does not.
             (Some(log), Some(Stamp { id, floor, .. }), _) if log.is_first => {
                 Memory::Run { id, first: id.sequence, floor }

@@ -33,7 +33,9 @@ pub fn inbox_entry(
 
     let inbox = inbox_of(desired, component, group);
     let name = inbox.as_ref().map(inbox_name);
-    if log.as_ref().is_some_and(|log| log.inbox != name) {
+    // Without an inbox, a question would reach the handler as an empty message.
+    let is_unanswerable = arrival.is_question() && name.is_none();
+    if is_unanswerable || log.as_ref().is_some_and(|log| log.inbox != name) {
         let why = Reason::OtherInbox.with(name.unwrap_or_default());
         return Err(CallError::new(ErrorKind::Overloaded, why));
     }

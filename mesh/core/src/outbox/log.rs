@@ -47,7 +47,8 @@ use wattle_contracts::record::{App, ProviderKind};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 
-pub use self::carried::{CarriedQuestion, is_log_holding};
+use self::carried::IdSet;
+pub use self::carried::{Inquiry, relayed_log_holdings};
 use self::catch_up::Probe;
 use self::declared::DeclaredInboxes;
 pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};
@@ -230,6 +231,8 @@ struct Log {
     has_run_before: bool,
     inboxes: DeclaredInboxes,
     subscribers: BTreeMap<Group, Subscriber>,
+    /// Whether a queue is new, or has another inbox, since [`Log::review_carried`].
+    has_new_subscriber: bool,
     usage: Usage,
     /// The most messages, and bytes, that wait in one queue.
     backlog: (u64, u64),
@@ -263,6 +266,8 @@ struct Subscriber {
     has_new_position: bool,
     loading: Loading,
     probe: Probe,
+    /// The messages in the log that its inbox has recorded, once the queue has crossed an air gap.
+    recorded: Option<IdSet>,
 }
 
 /// The log's clock, with the outbox's clock of the node that has written it. That node can continue without a gap.
@@ -421,6 +426,9 @@ impl Outbox {
                     log.clocks = Some(vec![changes.values.get(CLOCK).cloned()]);
                     log.usage.add(completed, changes.time);
                     log.jobs.front_mut().into_iter().for_each(Job::written);
+                    for (key, queues) in changes.progress.values() {
+                        log.track(key.id(), queues.iter().map(|(queue, it)| (queue, it.as_ref())));
+                    }
                     for (group, sequence, how) in changes.settled {
                         outbox.settled(&group, sequence, how);
                     }
@@ -492,6 +500,9 @@ impl Outbox {
 
         if log.needs_review && log.reviewed.is_none_or(|at| cx.now.since(at) >= REVIEW_INTERVAL) {
             self.review(log, cx, out);
+        }
+        if log.has_new_subscriber {
+            log.review_carried(self.next, cx);
         }
         self.send_probes(log, cx, out);
         self.expire_late(log, cx, out);
@@ -585,7 +596,7 @@ impl Outbox {
         log.follow_formers();
         log.review_lineage(cx);
         log.review_probes(cx);
-        log.review_trips(cx);
+        log.review_carried(self.next, cx);
         if log.awaits_upgrade && cx.routes.all_read_envelopes() {
             log.awaits_upgrade = false;
             log.reading.read_again_after(0);
@@ -597,6 +608,7 @@ impl Outbox {
     fn subscriber<'a>(&mut self, log: &'a mut Log, queue: &Group) -> &'a mut Subscriber {
         log.subscribers.entry(queue.clone()).or_insert_with(|| {
             self.queues.entry(QueueKey::own(queue.clone())).or_default();
+            log.has_new_subscriber = true;
             Subscriber::default()
         })
     }
@@ -626,6 +638,7 @@ impl Log {
             has_run_before: false,
             inboxes: DeclaredInboxes::default(),
             subscribers: BTreeMap::new(),
+            has_new_subscriber: false,
             usage: Usage::default(),
             backlog: (0, 0),
             jobs: VecDeque::new(),

@@ -2,6 +2,7 @@
 
 use wattle_contracts::message::Group;
 
+use super::carried::Unhandled;
 use super::{Origin, Outbox, OutboxTime, Queue, QueueKey, cost};
 
 impl Outbox {
@@ -10,7 +11,7 @@ impl Outbox {
     /// [`Outbox::unparked`]. Meanwhile the messages don't count as parked, so no other operation
     /// takes them.
     pub fn unpark(&mut self, time: OutboxTime, group: &Group) -> Vec<(u64, u64)> {
-        let parked = self.take_parked(group);
+        let parked = self.queues_mut(group).flat_map(Queue::take_parked).collect();
         self.requeue(time, group, parked)
     }
 
@@ -53,7 +54,9 @@ impl Outbox {
     /// Takes the messages that are parked for `group`, for the driver to delete and then pass to
     /// [`Outbox::dropped`]. Meanwhile they don't count as parked, so no other operation takes them.
     pub fn take_parked(&mut self, group: &Group) -> Vec<u64> {
-        self.queues_mut(group).flat_map(Queue::take_parked).collect()
+        let parked: Vec<u64> = self.queues_mut(group).flat_map(Queue::take_parked).collect();
+        parked.iter().for_each(|own| self.carried.give_up(group, *own, Unhandled::Dropped));
+        parked
     }
 
     /// Reports whether the messages from [`Outbox::take_parked`] were deleted from the disk. If
@@ -61,7 +64,9 @@ impl Outbox {
     pub fn dropped(&mut self, group: &Group, sequences: &[u64], on_disk: bool) {
         for sequence in sequences {
             if on_disk {
-                self.log_dropped(*sequence, group);
+                self.record_drop(*sequence, group);
+            } else {
+                self.carried.take_back(group, *sequence);
             }
             self.left(group, *sequence, on_disk);
         }
@@ -72,8 +77,14 @@ impl Outbox {
     /// message that is in flight may still reach its handler, but is not sent again.
     pub fn drop_waiting(&mut self, group: &Group) -> Vec<u64> {
         let sequences: Vec<u64> = self.queues_mut(group).flat_map(Queue::drop_waiting).collect();
-        sequences.iter().for_each(|sequence| self.log_dropped(*sequence, group));
+        sequences.iter().for_each(|sequence| self.record_drop(*sequence, group));
         sequences
+    }
+
+    /// Tells the log or the publisher of a message that it leaves `group` without being handled.
+    pub(super) fn record_drop(&mut self, sequence: u64, group: &Group) {
+        self.carried.give_up(group, sequence, Unhandled::Dropped);
+        self.log_dropped(sequence, group);
     }
 
     fn left(&mut self, group: &Group, sequence: u64, on_disk: bool) {

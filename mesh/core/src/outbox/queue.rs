@@ -16,7 +16,7 @@ use wattle_contracts::wire::reasons::Reason;
 use self::held::Parked;
 use super::inbox::MAX_AHEAD;
 use super::{
-    Action, Config, SendOutcome, Sending, SequenceMap, Settled, StoredGroup, backoff, cost,
+    Action, Config, Refused, SendOutcome, Sending, SequenceMap, Settled, StoredGroup, backoff, cost,
 };
 use crate::time::Time;
 
@@ -230,16 +230,13 @@ impl Queue {
             _ => 1,
         });
         let (why, wait) = match stop {
-            // A node that carries a message can tell its publisher only that it is parked.
-            DeliveryStop::Failed(why)
-                if Reason::Late.matches(&why) && sending.on_behalf.is_none() =>
-            {
+            DeliveryStop::Failed(why) if Reason::Late.matches(&why) => {
                 self.settle(&sending.group, *first, Settled::Expired, actions);
                 return None;
             }
             DeliveryStop::Failed(why) => {
                 self.clear_doubt(&sending.subject);
-                let is_final = Reason::Rejected.matches(&why) || Reason::Late.matches(&why);
+                let is_final = Reason::Rejected.matches(&why);
                 let tries = self.entries.get_mut(*first).map_or(0, |entry| {
                     entry.tries = entry.tries.saturating_add(1);
                     entry.tries
@@ -259,6 +256,14 @@ impl Queue {
                 (why, backoff(failures, config.first_retry, most, random))
             }
             DeliveryStop::Busy(why) => {
+                // No log takes a message from a bundle out of this queue, so refused ones must not use up its window.
+                let refusal = || Refused::UnknownSubscription {
+                    group: sending.group.clone(),
+                    subject: sending.subject.clone(),
+                };
+                if sending.on_behalf.is_some() && why == refusal().to_string() {
+                    self.clear_doubt(&sending.subject);
+                }
                 (why, backoff(failures, config.first_retry, config.last_retry, random))
             }
             DeliveryStop::NotHere => (

@@ -118,7 +118,7 @@ impl Outbox {
     /// Deletes a message that waits or is parked. The driver stores the result, then calls [`Outbox::settled`].
     pub fn drop_one(&mut self, group: &Group, sequence: u64) -> Result<Settled, MessageError> {
         self.idle(group, sequence)?.0.take_out(sequence);
-        self.log_dropped(sequence, group);
+        self.record_drop(sequence, group);
         Ok(Settled::Handled)
     }
 

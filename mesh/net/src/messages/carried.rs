@@ -1,17 +1,18 @@
 //! Packs durable messages for a bundle, takes them from one, and settles those that an inventory confirms.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt as _};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::bundle::Holding;
 use wattle_contracts::id::CellName;
-use wattle_contracts::message::Stamp;
+use wattle_contracts::message::{Group, Stamp};
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::{
-    Action, Batch, BatchError, CarriedMessage, CarriedQuestion, Intake, IntakeProblem, Order,
-    PackRequest, Packing, Refused, Routes as _, SendOutcome, Settled,
+    Action, Batch, BatchError, CarriedMessage, Inquiry, Intake, IntakeProblem, Order, PackRequest,
+    Packing, Refused, Routes as _, SendOutcome, Settled, relayed_log_holdings,
 };
 
 use super::changes::DROP_BATCH;
@@ -19,11 +20,9 @@ use super::counts::one_more;
 use super::{KeptMessage, Messenger};
 use crate::StoreError;
 
-/// Maximum number of questions that one inventory answers.
-const MAX_QUESTIONS: usize = 256;
-
-/// Maximum time for which an inventory waits for an inbox.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for which an inventory waits for all answers, and for one page of an answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause of a question that has met another one. A group takes one at a time from each node.
 const QUESTION_PAUSE: Duration = Duration::from_millis(5);
@@ -60,30 +59,68 @@ impl Messenger {
         self.outbox().0.holdings(site)
     }
 
-    /// The logs' questions for the other end of the route of `site`, and the answers to the `questions` from there.
-    pub async fn log_holdings(
+    /// Whether inboxes can be checked across an air gap, which needs Wattle 0.4 on all nodes.
+    pub fn can_check_inboxes(&self) -> bool {
+        self.reach().all_read_envelopes()
+    }
+
+    /// The logs' questions for the other end of the route of `site`, whose holdings are `theirs`.
+    pub async fn log_questions(
         &self,
         site: &CellName,
-        questions: Vec<CarriedQuestion>,
-    ) -> Vec<(String, Vec<u8>)> {
-        let answer = async |mut question: CarriedQuestion| loop {
-            let (sending, expected) = (question.sending(&self.reach())?, question.inbox.clone());
-            let outcome = self.send(&sending).await;
-            if outcome == SendOutcome::from(Refused::Running) {
-                sleep(QUESTION_PAUSE).await;
-                continue;
-            }
-            let answer = question.answer(outcome);
-            if answer.is_some() || question.inbox == expected {
-                return answer;
-            }
-        };
-        let asked =
-            questions.into_iter().take(MAX_QUESTIONS).map(|it| timeout(ANSWER_TIMEOUT, answer(it)));
-        let answers = join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?);
-
+        theirs: &[Holding],
+    ) -> Result<Vec<(String, Vec<u8>)>, CarryError> {
+        // An answer that is heard later would end the round of these questions.
+        self.confirm(theirs).await?;
         let reach = self.reach();
-        self.outbox().0.log_questions(site, &reach).into_iter().chain(answers).collect()
+        Ok(self.outbox().0.log_questions(site, &reach))
+    }
+
+    /// The answers of the inboxes to the questions among `theirs`.
+    pub async fn log_answers(&self, theirs: &[Holding]) -> Vec<(String, Vec<u8>)> {
+        let mut by_group: BTreeMap<Group, VecDeque<Inquiry>> = BTreeMap::new();
+        for inquiry in Inquiry::all_in(theirs) {
+            by_group.entry(inquiry.group().clone()).or_default().push_back(inquiry);
+        }
+        join_all(by_group.into_values().map(|all| self.inquire(all))).await.concat()
+    }
+
+    /// Asks one group for a page of each question in turn, so that a long one does not use up the time of the others.
+    async fn inquire(&self, mut open: VecDeque<Inquiry>) -> Vec<(String, Vec<u8>)> {
+        let until = Instant::now() + ANSWER_TIMEOUT;
+        let mut answers = Vec::new();
+        while let Some(mut inquiry) = open.pop_front() {
+            let sending = inquiry.next(&self.reach()).filter(|_| Instant::now() < until);
+            let Some(sending) = sending else {
+                answers.extend(inquiry.finish());
+                continue;
+            };
+            match timeout(PAGE_TIMEOUT, self.send(&sending)).await {
+                Ok(outcome) if outcome == SendOutcome::from(Refused::Running) => {
+                    sleep(QUESTION_PAUSE).await
+                }
+                Ok(outcome) => inquiry.answered(outcome),
+                Err(late) => inquiry.answered(SendOutcome::Lost(late.to_string())),
+            }
+            open.push_back(inquiry);
+        }
+        answers
+    }
+
+    /// See [`Outbox::relayed_sites`](wattle_mesh_core::outbox::Outbox::relayed_sites).
+    pub fn relayed_sites(&self, site: &CellName) -> BTreeSet<CellName> {
+        let reach = self.reach();
+        self.outbox().0.relayed_sites(site, &reach)
+    }
+
+    /// See [`relayed_log_holdings`].
+    pub fn relayed_log_holdings(
+        &self,
+        another: &[Holding],
+        site: &CellName,
+        theirs: &[Holding],
+    ) -> Vec<(String, Vec<u8>)> {
+        relayed_log_holdings(another, site, theirs, &self.reach())
     }
 
     /// Number of messages from bundles that wait for a subscriber on this side of the gap.
@@ -167,6 +204,8 @@ impl Messenger {
 
     /// Settles the messages that the holdings of the other end confirm. That is on disk when this returns.
     pub async fn confirm(&self, theirs: &[Holding]) -> Result<(), CarryError> {
+        // A log that has just been opened must first tie its rows to their copies, or it would miss their results.
+        self.await_logs_across_gaps().await;
         let mut actions = Vec::new();
         {
             let (me, reach) = (self.inner.mesh.first(self.me()), self.reach());
@@ -178,6 +217,29 @@ impl Messenger {
         Ok(())
     }
 
+    /// Lets the logs that an inventory concerns read their rows and write their results. A slow one only causes a repeat.
+    async fn await_logs_across_gaps(&self) {
+        let logs = self.outbox().0.logs_across_gaps();
+        _ = self.order_in(&Order::Record, &logs, CATCH_UP_TIMEOUT).await;
+    }
+
+    /// Stores the rows of [`Outbox::rows_before_settling`](wattle_mesh_core::outbox::Outbox::rows_before_settling).
+    pub(super) async fn prepare_settling(
+        &self,
+        settled: &[(Group, u64, Settled)],
+    ) -> Result<(), StoreError> {
+        if self.outbox().0.rows_before_settling(settled).is_empty() {
+            return Ok(());
+        }
+
+        let _in_order = self.inner.stream_writes.lock().await;
+        let rows = self.outbox().0.rows_before_settling(settled);
+        for row in rows {
+            self.inner.store.keep_carried(Vec::new(), row).await?;
+        }
+        Ok(())
+    }
+
     /// Stores the results of `actions`. Handled messages count as acknowledged only if they `are_confirmed`.
     async fn store_all(&self, actions: Vec<Action>, are_confirmed: bool) -> Result<(), CarryError> {
         if actions.is_empty() {
@@ -186,12 +248,20 @@ impl Messenger {
         let messenger = self.clone();
         // Spawned, since the outbox waits for each result.
         let write = tokio::spawn(async move {
+            // A row whose copy is gone before its result is written would be sent again after a crash.
+            if are_confirmed {
+                messenger.await_logs_across_gaps().await;
+            }
+
             let (mut settled, mut result) = (Vec::new(), Ok(()));
             for action in actions {
                 match action {
                     Action::Settle { group, sequence, how } => {
                         if are_confirmed && how == Settled::Handled {
                             one_more(&messenger.inner.counters.acknowledged);
+                        }
+                        if how == Settled::Expired {
+                            messenger.note(&group, sequence, &how);
                         }
                         settled.push((group, sequence, how));
                     }

@@ -135,7 +135,12 @@ impl Messenger {
         let (count, messenger, group) = (sequences.len(), self.clone(), group.clone());
         // Spawned, because the caller may be cancelled, and the removed messages must be restored or deleted.
         let write = async move {
-            let written = messenger.inner.store.drop_parked(&group, sequences.clone()).await;
+            let settled: Vec<_> =
+                sequences.iter().map(|one| (group.clone(), *one, Settled::Handled)).collect();
+            let written = match messenger.prepare_settling(&settled).await {
+                Ok(()) => messenger.inner.store.drop_parked(&group, sequences.clone()).await,
+                failed => failed,
+            };
             messenger.outbox().0.dropped(&group, &sequences, written.is_ok());
             written
         };

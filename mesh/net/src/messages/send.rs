@@ -92,7 +92,7 @@ impl Messenger {
         }
     }
 
-    fn note(&self, group: &Group, sequence: u64, how: &Settled) {
+    pub(super) fn note(&self, group: &Group, sequence: u64, how: &Settled) {
         let counters = &self.inner.counters;
         match how {
             Settled::Handled => {}
@@ -133,7 +133,11 @@ impl Messenger {
             return;
         }
 
-        while let Err(error) = self.inner.store.settle(settled.clone()).await {
+        let write = || async {
+            self.prepare_settling(&settled).await?;
+            self.inner.store.settle(settled.clone()).await
+        };
+        while let Err(error) = write().await {
             tracing::warn!(%error, "failed to save settled messages; retrying");
             tokio::time::sleep(DISK_RETRY_DELAY).await;
         }

@@ -243,6 +243,9 @@ impl Bundles {
                 Request::Holdings(peer) => {
                     respond(&self.holdings(&self.admit(from, &peer).await?).await?)
                 }
+                Request::InboxChecks(peer, theirs) => {
+                    respond(&self.inbox_checks(&self.admit(from, &peer).await?, &theirs).await?)
+                }
                 Request::Key(peer, sealed) => {
                     self.check_neighbour(from)?;
                     let (key, context) = (self.open_key(&peer, &sealed)?, self.key_context(&peer)?);

@@ -1,17 +1,16 @@
 //! Durable messages as cargo. The outbox of each node decides what is sent, new and confirmed.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, sleep};
-use wattle_contracts::bundle::{CargoKind, Holding, Section};
+use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::NodeId;
 use wattle_mesh_core::bundles::Route;
-use wattle_mesh_core::outbox::{CarriedQuestion, GroupStatus, IntakeProblem, is_log_holding};
+use wattle_mesh_core::outbox::{GroupStatus, IntakeProblem};
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
 use wattle_node_base::state::NodeState;
 
@@ -32,29 +31,17 @@ pub(crate) struct MessageCargo {
     state: Arc<NodeState>,
     /// Whether new messages have come since the last inventory.
     has_news: AtomicBool,
-    /// The questions in the last inventory of each route's other end.
-    questions: Mutex<BTreeMap<CellName, Vec<CarriedQuestion>>>,
 }
 
 impl MessageCargo {
     pub(crate) fn new(state: Arc<NodeState>) -> Self {
-        Self { state, has_news: AtomicBool::new(false), questions: Mutex::default() }
-    }
-
-    fn questions(&self) -> MutexGuard<'_, BTreeMap<CellName, Vec<CarriedQuestion>>> {
-        self.questions.lock().unwrap_or_else(PoisonError::into_inner)
+        Self { state, has_news: AtomicBool::new(false) }
     }
 
     fn messenger(&self) -> Result<&Messenger, CallError> {
         let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
         self.state.messenger().ok_or_else(starting)
     }
-}
-
-/// The holdings of the other end, without the old questions and answers of its nodes that were away.
-fn theirs(turn: &Turn) -> Vec<Holding> {
-    let is_old = |one: &Holding| is_log_holding(one) && turn.known.away.contains(&one.node);
-    turn.known.theirs.iter().filter(|one| !is_old(one)).cloned().collect()
 }
 
 /// Waits while the handlers make progress.
@@ -91,11 +78,7 @@ impl Cargo for MessageCargo {
             if self.has_news.swap(false, Ordering::Relaxed) {
                 await_handlers(messenger).await;
             }
-            // The inboxes are asked last, so that they have had every message that the positions confirm.
-            let mut holdings = messenger.holdings(&route.site);
-            let questions = self.questions().get(&route.site).cloned().unwrap_or_default();
-            holdings.extend(messenger.log_holdings(&route.site, questions).await);
-            Ok(holdings)
+            Ok(messenger.holdings(&route.site))
         })
     }
 
@@ -130,8 +113,7 @@ impl Cargo for MessageCargo {
     fn pack<'a>(&'a self, turn: &'a Turn, _: &'a str) -> Work<'a, Frames> {
         Box::pin(async move {
             let Turn { route, known } = turn;
-            let theirs = theirs(turn);
-            let packing = self.messenger()?.pack(&route.site, &theirs, known.one_way);
+            let packing = self.messenger()?.pack(&route.site, &known.theirs, known.one_way);
             let frame = |(count, bytes): (usize, Vec<u8>)| Frame {
                 items: u32::try_from(count).unwrap_or(u32::MAX),
                 bytes: bytes.into(),
@@ -149,8 +131,7 @@ impl Cargo for MessageCargo {
                     node.is_self || (node.is_reachable() && node.status != NodeStatus::Left)
                 })
             };
-            let positions = turn.known.ours.iter().filter(|holding| !is_log_holding(holding));
-            Ok(positions.map(|holding| holding.node).filter(is_up).min())
+            Ok(turn.known.ours.iter().map(|holding| holding.node).filter(is_up).min())
         })
     }
 
@@ -177,11 +158,6 @@ impl Cargo for MessageCargo {
     }
 
     fn confirm<'a>(&'a self, turn: &'a Turn) -> Work<'a, ()> {
-        Box::pin(async move {
-            let theirs = theirs(turn);
-            let questions = CarriedQuestion::all_in(&theirs).collect();
-            self.questions().insert(turn.route.site.clone(), questions);
-            self.messenger()?.confirm(&theirs).await.map_err(failed)
-        })
+        Box::pin(async move { self.messenger()?.confirm(&turn.known.theirs).await.map_err(failed) })
     }
 }

@@ -77,7 +77,12 @@ impl Bundles {
         let records = mesh.records();
         let mut tags = record_tags(&route, records.iter(), records.all_lost());
         tags.extend(&gathered.files);
-        let (sequence, seen, inventory) = exchange.pack(now, tags, gathered.away_nodes());
+        let (sequence, seen, mut inventory) = exchange.pack(now, tags, gathered.away_nodes());
+        if request.one_way_seconds.is_none() {
+            let checks =
+                self.gather_inbox_checks(&route, &exchange, request.max_size, &mut troubles);
+            inventory.holdings.extend(self.wait(checks)?);
+        }
         if let Err(why) = self.wait(self.share_exchange(&to, &exchange))? {
             troubles.push(format!("the next bundles may be larger than they need to be: {why}"));
         }

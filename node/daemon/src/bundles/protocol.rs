@@ -11,7 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _, future, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use wattle_contracts::bundle::{CargoKind, Section};
+use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::record::SealedKey;
@@ -30,6 +30,8 @@ const MAX_MESSAGE: usize = 32 << 20;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const STATE_TIMEOUT: Duration = Duration::from_secs(60);
 const CARGO_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// Timeout of a request that waits for the node's logs, and then for inboxes.
+const INBOX_CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request to one node. A cell in it is the other end of the exchange.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,6 +51,8 @@ pub(super) enum Request {
     Pack(CellName, Known, CargoKind, String),
     Take(CellName, Known, Section),
     Confirm(CellName, Known, CargoKind),
+    /// The questions of its logs, and its answers to those among these holdings.
+    InboxChecks(CellName, Vec<Holding>),
 }
 
 impl Bundles {
@@ -62,6 +66,7 @@ impl Bundles {
         let patience = match request {
             Request::Status { .. } => STATUS_TIMEOUT,
             Request::Pack(..) | Request::Take(..) | Request::Confirm(..) => CARGO_TIMEOUT,
+            Request::InboxChecks(..) => INBOX_CHECK_TIMEOUT,
             _ => STATE_TIMEOUT,
         };
         if node == self.state.id() {

@@ -1,15 +1,17 @@
 //! A message to one site that crosses the gap.
 
+use std::time::Duration;
+
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
-use super::Gap;
+use super::{Gap, bundle};
 use crate::sending::one_site::{CHAIN, command, in_office};
 use crate::sending::{CREATE_SEEN, SEEN, becomes, try_in};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_stick_takes_a_message_to_its_site_and_brings_back_the_outcome_and_a_reply() {
-    let gap = Gap::new().await;
+    let mut gap = Gap::new().await;
     let manifest = ManifestText::new(CHAIN.replace("role = \"till\"", "cell = \"ship\""));
     let manifest = manifest.write(&gap.mesh, "chain.toml").await;
     gap.office.run(&manifest, "chain/office", &gap.office).await;
@@ -41,4 +43,22 @@ async fn the_stick_takes_a_message_to_its_site_and_brings_back_the_outcome_and_a
     becomes(&gap.ship, "chain/shop", SEEN, "hq").await;
     gap.trip().await;
     becomes(&gap.office, "chain/books", SEEN, "reply").await;
+
+    // One message is dropped at the ship, and the deadline of another passes while it is on the stick.
+    gap.ship.verb(["message", "outbox", "drop", "chain/tills"]).await.ok();
+    let slow = send(&format!("ship,+2000 {}", command("slow"))).await;
+    bundle(&gap.office, "pack", &gap.stick, &[]).await.ok();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    gap.ship.kill();
+    gap.ship.restart().await;
+    let both = format!("{}; outcome {slow}", outcomes[1]);
+    eventually("the office knows that neither was handled", PATIENCE * 2, async || {
+        gap.trip().await;
+        let all = in_office(&gap.office, &both).await;
+        holds(all == "Dropped Expired", all)
+    })
+    .await;
+    gap.trip().await;
+    assert_eq!(in_office(&gap.office, &both).await, "Dropped Expired");
+    becomes(&gap.ship, "chain/shop", SEEN, "hq").await;
 }

@@ -10,7 +10,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::message::MAX_BODY;
 
 use super::batch::fits;
-use super::position::Position;
+use super::position::{Position, is_parked_across_gap};
 use super::{Batch, CarriedMessage, Pass, QueueKey};
 use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, Unfit, cost};
 
@@ -118,7 +118,7 @@ impl Outbox {
         }
         for action in &settled {
             if let Action::Settle { group, sequence, .. } = action {
-                self.log_dropped(*sequence, group);
+                self.record_drop(*sequence, group);
             }
         }
         self.carried.drop_unconfirmed(key, settled, actions);
@@ -141,6 +141,15 @@ impl Outbox {
         let after = waiting().take_while(is_taken).last().map(|own| carried.in_stream(own));
         let (custody, dropped) = (carried.custody_of(&key), carried.dropped(&key));
         let lacking = waiting().find(|own| !is_taken(own)).zip(waiting().last());
+        // A node that has lost a parked message must show that in its position, before later ones hide it. Without
+        // answers, its refusal would never end.
+        let parked = queue.parked().filter(|(.., why)| is_parked_across_gap(why));
+        let parked =
+            parked.filter(|_| request.one_way.is_none()).map(|(own, ..)| carried.in_stream(own));
+        let first = lacking.map(|(first, _)| carried.in_stream(first));
+        let parked = parked.filter(|sequence| first.is_none_or(|first| *sequence < first));
+        let after =
+            after.max(parked.filter(|it| positions.iter().all(|(_, at)| at.has_taken(*it))).max());
         // A loss is reported even if no message follows it, once nothing below it can still come.
         let unreported = dropped.filter(|last| {
             custody.is_none_or(|custody| custody.has(*last))

@@ -1,292 +1,273 @@
 //! Follows an inbox across an air gap.
 //!
-//! No delivery can name the heads there. So a log puts a question into its site's inventory, the other end asks the inbox,
-//! and its own inventory has the answer. If the inbox lacks a head, the log sends all retained messages again, since a further
-//! question would cost another trip. The inbox skips those that it has.
+//! A bundle has no envelopes, so an inbox that is behind takes newer messages, and none vouches for another. Instead, each
+//! inventory has a [`question`] with the ids of *all* retained messages that the inbox has recorded, and with the marks of the
+//! deleted ones. The other end looks them up, and its inventory names those that are lost. The log sends exactly these again.
+//!
+//! Each question is complete, so it does not matter which bundles were lost before, or how often either end was restored. But an
+//! inventory is read again until a newer one comes. So an answer counts only in the *round* of its question, and a round ends
+//! when the log has caught up, or has heard of another inbox.
+
+mod id_set;
+mod question;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use wattle_contracts::bundle::{CargoKind, Holding};
-use wattle_contracts::id::CellName;
-use wattle_contracts::message::{FromLog, Group, MessageId, MessageIds};
-use wattle_contracts::wire;
+use wattle_contracts::bundle::Holding;
+use wattle_contracts::id::{CellName, Digest};
+use wattle_contracts::message::{Group, MessageId};
 
-use super::catch_up::{Answer, CatchUp, QUESTION_SIZE, named_inbox, question};
+pub(super) use self::id_set::IdSet;
+use self::question::{CarriedAnswer, CarriedQuestion};
+pub use self::question::{Inquiry, relayed_log_holdings};
+use super::catch_up::CatchUp;
 use super::jobs::{Job, Purpose};
+use super::links::Link;
+use super::reading::is_carried;
 use super::store::{Progress, State};
-use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes};
+use super::{
+    Log, LogContext, LogId, LogName, RESULT_DELAY, Routes, Subscriber, lacks_subscription,
+};
 use crate::outbox::status::DEFAULT_TRIP;
-use crate::outbox::{Action, Outbox, QueueKey, Reach, SendOutcome, Sending, Settled};
+use crate::outbox::{Action, Outbox, QueueKey, Settled};
 
-/// The beginnings of the names of the two kinds of holdings.
-const QUESTION: &str = "question ";
-const ANSWER: &str = "answer ";
+/// Maximum number of runs of recorded messages in a question. The next question continues after them.
+const MAX_RUNS: usize = 50_000;
 
-/// Number of waiting messages in a question. They show whether the subscriber had its inbox when it handled them.
-const WITNESSES: usize = 64;
+/// Maximum number of waiting messages in a question. The others are checked once they are confirmed.
+const MAX_WAITING: usize = 20_000;
 
-/// Maximum number of heads that one inventory adds: the last confirmed message of each subject.
-const MAX_NEW_HEADS: usize = 256;
-
-/// A log's question for an inbox at the other end.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct CarriedQuestion {
-    /// The name of its holding, without the kind.
-    name: String,
-    queue: Group,
-    /// The queue whose subscriber is asked.
-    via: Group,
-    /// The inbox that the log knows of.
-    pub inbox: Option<String>,
-    ids: MessageIds,
+/// A message that an inventory confirms as handled.
+struct Confirmed {
+    link: Link,
+    /// Whether the inventory confirms no later one of its subject.
+    is_last: bool,
 }
 
-/// The holding that answers it.
-#[derive(Debug, Serialize, Deserialize)]
-struct CarriedAnswer {
-    inbox: Option<String>,
-    present: MessageIds,
-    lacking: MessageIds,
-}
-
-impl CarriedAnswer {
-    /// Joins the answers of one name. Each node of the other end gives one to each log of that name, such as that on each till.
-    /// If they disagree, a needless resend does no harm.
-    fn merge(mut all: Vec<Self>) -> Option<Self> {
-        let inbox = all.iter().max_by_key(|one| one.lacking.iter().count())?.inbox.clone();
-        all.retain(|one| one.inbox == inbox);
-
-        let lacking: BTreeSet<MessageId> = all.iter().flat_map(|one| one.lacking.iter()).collect();
-        let present: BTreeSet<MessageId> = all.iter().flat_map(|one| one.present.iter()).collect();
-        let present = present.difference(&lacking).copied().collect();
-        Some(Self { inbox, present, lacking: lacking.into_iter().collect() })
-    }
-}
-
-/// Whether a holding of messages is a question or an answer, and no position in a stream.
-pub fn is_log_holding(holding: &Holding) -> bool {
-    holding.name.starts_with(QUESTION) || holding.name.starts_with(ANSWER)
-}
-
-impl CarriedQuestion {
-    /// The questions among the holdings of the other end.
-    pub fn all_in(theirs: &[Holding]) -> impl Iterator<Item = Self> {
-        let questions = theirs
-            .iter()
-            .filter(|one| one.kind == CargoKind::MESSAGES && one.name.starts_with(QUESTION));
-        questions.filter_map(|one| Some(wire::decode_first(&one.position).ok()?.0))
-    }
-
-    /// The delivery that asks the inbox, if a node can be asked. Its result goes to [`CarriedQuestion::answer`].
-    pub fn sending(&self, reach: &dyn Reach) -> Option<Sending> {
-        let log = FromLog {
-            inbox: self.inbox.clone(),
-            after: self.ids.clone(),
-            question: Some(self.queue.clone()),
-            ..FromLog::default()
-        };
-        question(LogId::NONE, &self.via, log, reach)
-    }
-
-    /// The name and the position of the answer. Without one, [`CarriedQuestion::inbox`] may have changed, and the question is
-    /// worth asking again.
-    pub fn answer(&mut self, outcome: SendOutcome) -> Option<(String, Vec<u8>)> {
-        let all = match Answer::read(&self.ids, outcome)? {
-            Answer::Has(all) if self.inbox.is_some() => all,
-            Answer::Has(_) => Vec::new(),
-            Answer::OtherInbox(inbox) => {
-                self.inbox = named_inbox(&inbox);
-                return None;
-            }
-        };
-        let those =
-            |wanted| all.iter().filter(|(_, has)| *has == wanted).map(|(id, _)| *id).collect();
-        let answer = CarriedAnswer {
-            inbox: self.inbox.clone(),
-            present: those(true),
-            lacking: those(false),
-        };
-        Some((format!("{ANSWER}{}", self.name), wire::encode(&answer).ok()?))
+impl Subscriber {
+    /// Keeps [`Subscriber::recorded`] in step with the progress of the message `id`.
+    pub(super) fn track(&mut self, id: MessageId, progress: Option<&Progress>) {
+        let Some(recorded) = &mut self.recorded else { return };
+        let handled = progress.filter(|progress| progress.state == State::Handled);
+        if handled.is_some_and(|progress| self.position.inbox.as_ref() == Some(&progress.note)) {
+            recorded.insert(id);
+        } else {
+            recorded.remove(id);
+        }
     }
 }
 
 impl Log {
-    /// The least time for which messages are retained by default. The loss of one shows only with the trip after its confirmation.
-    pub(super) fn review_trips(&mut self, cx: LogContext<'_>) {
-        let gaps = self.subscribers.keys().filter_map(|queue| cx.routes.gap(queue));
-        let trips = gaps.map(|gap| gap.expect.unwrap_or(DEFAULT_TRIP).saturating_mul(2));
-        self.two_trips = trips.max().unwrap_or(Duration::ZERO);
+    /// Passes the progress of the message `id` in some queues to [`Subscriber::track`].
+    pub(super) fn track<'a>(
+        &mut self,
+        id: MessageId,
+        queues: impl Iterator<Item = (&'a Group, Option<&'a Progress>)>,
+    ) {
+        for (queue, progress) in queues {
+            self.subscribers.get_mut(queue).into_iter().for_each(|one| one.track(id, progress));
+        }
     }
 
-    /// The name of the question for `queue`. The route tells the site.
-    fn question_name(&self, queue: &Group) -> String {
-        format!("{} {} {queue}", self.name.store, self.name.database)
+    /// Prepares the questions of the queues that cross an air gap. `next` is the outbox's next sequence.
+    pub(super) fn review_carried(&mut self, next: u64, cx: LogContext<'_>) {
+        self.has_new_subscriber = false;
+        let queues = self.subscribers.keys().filter(|queue| !lacks_subscription(queue));
+        let asked = queues.filter_map(|queue| Some((queue, self.asked_for(queue, cx.routes)?)));
+        let carried = asked.filter(|(_, via)| is_carried(via, cx));
+        let carried: Vec<(Group, Group)> =
+            carried.map(|(queue, via)| (queue.clone(), via)).collect();
+
+        // The loss of a message may show only with the trip after its confirmation.
+        let gaps = carried.iter().filter_map(|(_, via)| cx.routes.gap(via));
+        let trips = gaps.map(|gap| gap.expect.unwrap_or(DEFAULT_TRIP).saturating_mul(2));
+        self.two_trips = trips.max().unwrap_or(Duration::ZERO);
+
+        let mut needs_survey = false;
+        for (queue, _) in carried {
+            let Some(subscriber) = self.subscribers.get_mut(&queue) else { continue };
+            let position = &mut subscriber.position;
+            if subscriber.recorded.is_none() {
+                subscriber.recorded = Some(IdSet::default());
+                needs_survey |= position.inbox.is_some();
+            }
+            if position.round.is_none() {
+                // Several logs may ask one inbox, and each must find its own answer.
+                let unique = format!("{} {next} {:?}", cx.routes.router().me, self.name);
+                let digest = Digest::of(unique.as_bytes());
+                position.round = digest.as_bytes().first_chunk().copied().map(u64::from_be_bytes);
+                // The inbox may be restored before its first answer. But a site that can't answer may run an old version for long.
+                if position.inbox.is_none()
+                    && (queue.site.is_none() || cx.routes.all_read_envelopes())
+                {
+                    position.inbox = self.inboxes.name(&queue);
+                }
+                subscriber.has_new_position = true;
+                self.write_within(RESULT_DELAY);
+            }
+        }
+        if needs_survey {
+            // An order that waits may be the one that precedes the questions. A survey changes nothing, so it can go first.
+            self.plan_first(Purpose::Survey);
+        }
+    }
+
+    /// Records the messages of `queue` that an inventory has `confirmed`, and begins a catch-up if its answer shows a loss.
+    fn hear_inventory(&mut self, queue: &Group, theirs: &[Holding], confirmed: &[Confirmed]) {
+        let Some(position) = self.subscribers.get(queue).map(|one| &one.position) else { return };
+        let answer = position.round.and_then(|round| CarriedAnswer::find(theirs, queue, round));
+        let mut answer = answer.unwrap_or_else(|| CarriedAnswer {
+            inbox: position.inbox.clone(),
+            unchecked: position.unchecked,
+            ..CarriedAnswer::default()
+        });
+        let is_new_inbox = answer.inbox != position.inbox;
+        if is_new_inbox {
+            self.hear_inbox(queue, answer.inbox.as_deref().unwrap_or_default());
+        }
+
+        let Some(subscriber) = self.subscribers.get_mut(queue) else { return };
+        let position = &mut subscriber.position;
+        subscriber.has_new_position |= position.unchecked != answer.unchecked;
+        position.unchecked = answer.unchecked;
+        if is_new_inbox {
+            position.earlier = answer.absent.clone();
+        }
+        if confirmed.is_empty() && answer.lost.is_empty() {
+            return;
+        }
+
+        // Messages that were handled before the subscriber had this inbox are not in it, and must never be sent again.
+        let has_earlier = is_new_inbox && confirmed.iter().any(|it| answer.lacks(it.link.key.id()));
+        // Only the order within each subject is known.
+        let since = confirmed.iter().map(|it| it.link.since).max().unwrap_or(0);
+        let rank = position.next_rank(since);
+        let last_rank = position.next_rank(since);
+        for Confirmed { link, is_last } in confirmed {
+            let id = link.key.id();
+            let may_be_earlier = position.earlier.remove(id) || has_earlier;
+            let inbox =
+                answer.inbox.clone().filter(|_| !may_be_earlier || answer.present.contains(id));
+            if inbox.is_some() && answer.lacks(id) {
+                answer.lost.insert(id);
+            }
+            let mut handled = link.progress(State::Handled, 0, inbox.unwrap_or_default());
+            handled.since = if *is_last { last_rank } else { rank };
+            self.changes.set(&link.key, queue.clone(), Some(handled));
+        }
+
+        // If the line returns, its first delivery or probe checks the inbox.
+        subscriber.has_new_position |= position.acknowledged_unchecked(answer.inbox.as_deref());
+        if !answer.lost.is_empty() && subscriber.probe.begin() {
+            let catch_up = CatchUp::of_lost(queue.clone(), answer.lost);
+            self.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(catch_up))));
+        }
+        self.write_within(RESULT_DELAY);
     }
 }
 
 impl Outbox {
-    /// The names and positions of the logs' questions for the other end of the route of `site`.
+    /// The names and positions of the logs' questions for the other end of the route of `site`. They cover the results that are
+    /// written, so [`Order::Record`](super::Order::Record) should come first.
     pub fn log_questions(&self, site: &CellName, routes: &dyn Routes) -> Vec<(String, Vec<u8>)> {
-        let mut all = Vec::new();
-        for log in self.logs.open.values().filter(|_| routes.all_read_envelopes()) {
-            for (queue, subscriber) in &log.subscribers {
-                let Some(via) = log.asked_for(queue, routes) else { continue };
-                if routes.gap(&via).is_none_or(|gap| gap.site != *site)
-                    && !routes.needs_line_of(site, &via)
-                {
-                    continue;
-                }
-
-                let waiting = self
-                    .queues
-                    .get(&QueueKey::own(queue.clone()))
-                    .into_iter()
-                    .flat_map(|it| it.sequences());
-                let waiting = waiting.filter_map(|sequence| self.logs.links.get(sequence));
-                let witnesses = waiting
-                    .filter(|link| link.log == log.id)
-                    .map(|link| link.key.id())
-                    .take(WITNESSES);
-                let position = &subscriber.position;
-                let ids = witnesses.chain(position.marks()).chain(position.heads().iter().copied());
-                let question = CarriedQuestion {
-                    name: log.question_name(queue),
-                    queue: queue.clone(),
-                    via,
-                    inbox: position.inbox.clone(),
-                    ids: ids.take(QUESTION_SIZE).collect(),
-                };
-                if question.ids.iter().next().is_some() {
-                    all.extend(
-                        wire::encode(&question)
-                            .map(|it| (format!("{QUESTION}{}", question.name), it)),
-                    );
-                }
-            }
-        }
-        all
+        let logs = self.logs.open.values().filter(|_| routes.all_read_envelopes());
+        let queues = logs.flat_map(|log| log.subscribers.keys().map(move |queue| (log, queue)));
+        queues
+            .filter_map(|(log, queue)| self.question_of(log, queue, site, routes)?.holding())
+            .collect()
     }
 
-    /// Records the answers among `theirs`, and the messages that the same inventory has `confirmed`.
-    pub(in crate::outbox) fn log_confirmed(&mut self, theirs: &[Holding], confirmed: &[Action]) {
-        let mut handled: BTreeMap<(LogId, Group), Vec<u64>> = BTreeMap::new();
-        for action in confirmed {
-            if let Action::Settle { group, sequence, how: Settled::Handled } = action
-                && let Some(link) = self.logs.links.get(*sequence)
-            {
-                handled.entry((link.log, group.clone())).or_default().push(*sequence);
+    /// The logs for which an inventory may have results.
+    pub fn logs_across_gaps(&self) -> Vec<LogName> {
+        let may_cross = |log: &&Log| {
+            !log.reading.has_caught_up
+                || log.subscribers.values().any(|one| one.position.round.is_some())
+        };
+        self.logs.open.values().filter(may_cross).map(|log| log.name.clone()).collect()
+    }
+
+    /// The copies that an inventory must not confirm yet, since their log could not record the inbox that has them. They are
+    /// confirmed when that inventory is read again.
+    pub(in crate::outbox) fn unconfirmable(&self, key: &QueueKey) -> BTreeSet<u64> {
+        let is_opening = self.logs.open.values().any(|log| !log.reading.has_caught_up);
+        let is_early = |sequence: &u64| match self.logs.links.get(*sequence) {
+            Some(link) => {
+                let subscriber =
+                    self.logs.open.get(&link.log).and_then(|log| log.subscribers.get(&key.group));
+                subscriber.is_some_and(|one| one.position.round.is_none())
             }
+            None => is_opening && self.copies.id_of(*sequence).is_some(),
+        };
+        let held = self.queues.get(key).into_iter();
+        held.flat_map(|held| held.sequences().chain(held.set_aside())).filter(is_early).collect()
+    }
+
+    /// Records the answers among `theirs`, and the messages that the same inventory has `settled`.
+    pub(in crate::outbox) fn log_confirmed(&mut self, theirs: &[Holding], settled: &[Action]) {
+        let mut confirmed: BTreeMap<(LogId, Group), Vec<Confirmed>> = BTreeMap::new();
+        let mut subjects = BTreeSet::new();
+        for action in settled.iter().rev() {
+            let Action::Settle { group, sequence, how } = action else { continue };
+            if *how != Settled::Handled {
+                self.log_settled(*sequence, group, how);
+                continue;
+            }
+
+            let queue = self.queues.get(&QueueKey::own(group.clone()));
+            let subject = queue.and_then(|queue| queue.subject(*sequence));
+            let Some((_, link)) = self.detach(*sequence, group) else { continue };
+            // One that was parked has left its queue, and was retried at an unknown time.
+            let is_last = subject.is_none_or(|subject| subjects.insert((link.log, group, subject)));
+            let all = confirmed.entry((link.log, group.clone())).or_default();
+            all.push(Confirmed { link: link.clone(), is_last });
         }
 
-        for id in self.logs.open.keys().copied().collect::<Vec<_>>() {
-            self.with_log(id, &mut LogOutput::default(), |outbox, log, _| {
-                for queue in log.subscribers.keys().cloned().collect::<Vec<_>>() {
-                    let name = format!("{ANSWER}{}", log.question_name(&queue));
-                    let answers = theirs
-                        .iter()
-                        .filter(|one| one.kind == CargoKind::MESSAGES && one.name == name);
-                    let answers = answers
-                        .filter_map(|one| wire::decode_first::<CarriedAnswer>(&one.position).ok());
-                    let answer = CarriedAnswer::merge(answers.map(|(answer, _)| answer).collect());
-                    let handled = handled.remove(&(id, queue.clone())).unwrap_or_default();
-                    outbox.hear_answer(log, &queue, answer, &handled);
-                }
-            });
+        for log in self.logs.open.values_mut() {
+            for queue in log.subscribers.keys().cloned().collect::<Vec<_>>() {
+                let own = confirmed.remove(&(log.id, queue.clone())).unwrap_or_default();
+                log.hear_inventory(&queue, theirs, &own);
+            }
         }
     }
 
-    fn hear_answer(
-        &mut self,
-        log: &mut Log,
+    /// The question of `log` about `queue`, if its inbox is on the route of `site` and there is anything to ask.
+    fn question_of(
+        &self,
+        log: &Log,
         queue: &Group,
-        answer: Option<CarriedAnswer>,
-        handled: &[u64],
-    ) {
-        let known = log.subscribers.get(queue).and_then(|one| one.position.inbox.clone());
-        let CarriedAnswer { inbox, present, lacking } = answer.unwrap_or_else(|| CarriedAnswer {
-            inbox: known.clone(),
-            present: MessageIds::default(),
-            lacking: MessageIds::default(),
-        });
-        if inbox != known {
-            log.hear_inbox(queue, inbox.as_deref().unwrap_or_default());
-        }
-        let Some(inbox) = inbox else { return };
-
-        // Messages that were handled before the subscriber had this inbox are not in it, and must never be sent again.
-        let ids: Vec<MessageId> =
-            handled.iter().filter_map(|it| Some(self.logs.links.get(*it)?.key.id())).collect();
-        let is_witnessed = present.iter().any(|id| ids.contains(&id))
-            && !lacking.iter().any(|id| ids.contains(&id));
-        let is_known = known.as_ref() == Some(&inbox);
-        let mut last = BTreeMap::new();
-        for sequence in handled {
-            let Some(link) = self.logs.links.get(*sequence).cloned() else { continue };
-            if is_known || is_witnessed || present.iter().any(|id| id == link.key.id()) {
-                let note = inbox.clone();
-                let position = log.subscribers.get_mut(queue).map(|one| &mut one.position);
-                let since = position.map_or(link.since, |it| it.next_rank(link.since));
-                let progress =
-                    Progress { state: State::Handled, attempts: 0, note, since, seen: link.seen };
-                log.changes.set(&link.key, queue.clone(), Some(progress));
-                log.write_within(RESULT_DELAY);
-                // The outbox is settling it, which would record it again without the inbox.
-                self.withdraw(*sequence, queue, &mut LogOutput::default());
-                let subject = self
-                    .queues
-                    .get(&QueueKey::own(queue.clone()))
-                    .and_then(|it| it.subject(*sequence));
-                last.insert(subject, (link.key.position, link.key.id()));
-            }
+        site: &CellName,
+        routes: &dyn Routes,
+    ) -> Option<CarriedQuestion> {
+        let Subscriber { position, recorded, .. } = log.subscribers.get(queue)?;
+        let via = log.asked_for(queue, routes)?;
+        if routes.gap(&via).is_none_or(|gap| gap.site != *site) && !routes.needs_line_of(site, &via)
+        {
+            return None;
         }
 
-        let Some(subscriber) = log.subscribers.get_mut(queue) else { return };
-        let mut heads: Vec<(i64, MessageId)> = last.into_values().collect();
-        heads.sort_unstable();
-        // A new head may be a duplicate, which vouches for nothing. So earlier heads stay for as long as there is room.
-        let earlier = subscriber.position.heads();
-        let oldest = earlier.iter().copied().take(earlier.len().saturating_sub(MAX_NEW_HEADS));
-        let after = oldest.filter(|head| present.iter().any(|id| id == *head)).collect();
-        let vouched = FromLog { inbox: Some(inbox), after, ..FromLog::default() };
-        for (_, head) in heads.into_iter().rev().take(MAX_NEW_HEADS).rev() {
-            subscriber.has_new_position |= subscriber.position.acknowledged(head, &vouched);
+        let held = self.queues.get(&QueueKey::own(queue.clone()));
+        let held = held.into_iter().flat_map(|held| held.sequences().chain(held.set_aside()));
+        let links = held.filter_map(|sequence| self.logs.links.get(sequence));
+        let own = links.filter(|link| link.log == log.id).take(MAX_WAITING);
+        let waiting: IdSet = own.map(|link| link.key.id()).collect();
+        let marks: IdSet = position.marks().collect();
+        let recorded = recorded.as_ref()?;
+        if waiting.is_empty() && marks.is_empty() && recorded.is_empty() {
+            return None;
         }
 
-        let position = &subscriber.position;
-        let is_lost = |id: &MessageId| {
-            position.heads().contains(id) || position.marks().any(|mark| mark == *id)
-        };
-        let lost: Vec<MessageId> = lacking.iter().filter(is_lost).collect();
-        if !lost.is_empty() && subscriber.probe.begin() {
-            let heads = lost.iter().copied().filter(|id| position.heads().contains(id)).collect();
-            let catch_up = CatchUp::unasked(queue.clone(), lost, heads);
-            log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(catch_up))));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use wattle_contracts::id::NodeId;
-
-    use super::*;
-
-    fn ids(sequences: &[u64]) -> MessageIds {
-        let publisher = NodeId::from_bytes([1; 32]);
-        sequences.iter().map(|&sequence| MessageId { publisher, sequence }).collect()
-    }
-
-    #[test]
-    fn the_answers_to_all_logs_of_one_name_count() {
-        let answer = |present: &[u64], lacking: &[u64]| CarriedAnswer {
-            inbox: Some("chain/books".into()),
-            present: ids(present),
-            lacking: ids(lacking),
-        };
-        let all = vec![answer(&[1], &[2]), answer(&[11], &[12, 13]), answer(&[1, 2], &[])];
-        let merged = CarriedAnswer::merge(all).unwrap();
-        assert_eq!((merged.present, merged.lacking), (ids(&[1, 11]), ids(&[2, 12, 13])));
+        let (recorded, unchecked) = recorded.part(position.unchecked, MAX_RUNS);
+        Some(CarriedQuestion {
+            queue: queue.clone(),
+            round: position.round?,
+            via,
+            inbox: position.inbox.clone(),
+            marks,
+            formerly: log.other_names(queue),
+            waiting,
+            recorded,
+            unchecked,
+        })
     }
 }

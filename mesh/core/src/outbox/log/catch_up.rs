@@ -11,8 +11,9 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::message::{DeliveryStop, Envelope, FromLog, Group, MessageId, MessageIds};
 use wattle_contracts::wire::reasons::Reason;
 
+use super::carried::IdSet;
 use super::jobs::{Job, Purpose};
-use super::position::{Bookmarks, is_bookmark, is_made_up};
+use super::position::{Bookmarks, is_bookmark};
 use super::store::{Changes, Progress, Row, RowKey, State};
 use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes, lacks_subscription};
 use crate::outbox::inbox_entry::inbox_name;
@@ -51,8 +52,8 @@ pub(super) struct CatchUp {
     pub(super) queue: Group,
     /// The heads and the marks that the inbox lacks.
     lacking: Vec<MessageId>,
-    /// Those of the heads that the log has not shown yet.
-    unseen: Vec<MessageId>,
+    /// The messages that the inbox is known to lack, and that the log has not shown yet.
+    unseen: IdSet,
     /// The handled messages for the next question.
     candidates: Vec<(RowKey, Progress)>,
     /// The bookmark that the inbox records first. It vouches for all that the inbox is then found to have.
@@ -134,12 +135,12 @@ impl Probe {
 }
 
 impl CatchUp {
-    /// A catch-up of an inbox that is `lacking` these heads and marks, among them the `heads`.
-    fn new(queue: Group, lacking: Vec<MessageId>, heads: Vec<MessageId>) -> Self {
+    /// A catch-up of an inbox that is `lacking` these heads.
+    fn new(queue: Group, lacking: Vec<MessageId>) -> Self {
         Self {
             queue,
+            unseen: lacking.iter().copied().filter(|head| !is_bookmark(head)).collect(),
             lacking,
-            unseen: heads.into_iter().filter(|head| !is_bookmark(head)).collect(),
             candidates: Vec::new(),
             bookmark: None,
             formers: Vec::new(),
@@ -151,14 +152,19 @@ impl CatchUp {
         }
     }
 
-    /// Like [`CatchUp::new`], for an inbox that can't be asked, and so gets all retained messages.
-    pub(super) fn unasked(queue: Group, lacking: Vec<MessageId>, heads: Vec<MessageId>) -> Self {
-        Self { can_ask: false, has_asked_for_marks: true, ..Self::new(queue, lacking, heads) }
+    /// A catch-up of an inbox across an air gap, which has named all messages and marks that it has `lost`.
+    pub(super) fn of_lost(queue: Group, lost: IdSet) -> Self {
+        Self {
+            unseen: lost,
+            can_ask: false,
+            has_asked_for_marks: true,
+            ..Self::new(queue, Vec::new())
+        }
     }
 
     pub(super) fn visit(&mut self, row: &Row, log: &mut Log, cx: LogContext<'_>) {
         let Some(subscriber) = log.subscribers.get(&self.queue) else { return };
-        self.unseen.retain(|head| *head != row.key.id());
+        let is_lost = self.unseen.remove(row.key.id());
         let progress = row.progress.get(&self.queue);
         self.has_found |= progress.is_some_and(|progress| progress.state == State::Again);
         let handled = progress.filter(|progress| {
@@ -168,18 +174,9 @@ impl CatchUp {
         let since = log.clock(cx.time);
         match handled.map(|progress| (row.key.clone(), Progress { since, ..progress.clone() })) {
             Some(candidate) if self.can_ask => self.candidates.push(candidate),
-            Some(candidate) if self.may_send_unasked(row, log, cx) => {
-                self.reopen(candidate, &mut log.changes);
-            }
+            Some(candidate) if is_lost => self.reopen(candidate, &mut log.changes),
             _ => {}
         }
-    }
-
-    /// Unless the inbox has lost something, a row may only go where that inbox will recognize it.
-    fn may_send_unasked(&self, row: &Row, log: &Log, cx: LogContext<'_>) -> bool {
-        let inbox = |queue: &Group| log.subscribers.get(queue).map(|one| &one.position.inbox);
-        !self.lacking.iter().all(is_made_up)
-            || log.takers(row, None, cx).iter().any(|taker| inbox(taker) == inbox(&self.queue))
     }
 
     fn reopen(&mut self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
@@ -224,9 +221,7 @@ impl CatchUp {
             // it under a former name of the group.
             self.has_asked_for_marks = true;
             let after = log.subscribers.get(&self.queue)?.position.marks().collect();
-            let others = log.history.never_beside(&self.queue.declared()).into_iter();
-            let formerly = others.map(|it| Group { site: self.queue.site.clone(), ..it.clone() });
-            FromLog { after, formerly: formerly.collect(), ..FromLog::default() }
+            FromLog { after, formerly: log.other_names(&self.queue), ..FromLog::default() }
         } else {
             return Some(false);
         };
@@ -242,6 +237,9 @@ impl Log {
     pub(super) fn hear_inbox(&mut self, queue: &Group, inbox: &str) {
         let Some(subscriber) = self.subscribers.get_mut(queue) else { return };
         subscriber.position.inbox = named_inbox(inbox);
+        subscriber.position.end_round();
+        subscriber.recorded = None;
+        self.has_new_subscriber = true;
         subscriber.has_new_position = true;
         // The inbox may be that of a former group.
         self.needs_review = true;
@@ -315,6 +313,13 @@ impl Log {
         }
     }
 
+    /// The queues of its app that may be `queue` under another name.
+    pub(super) fn other_names(&self, queue: &Group) -> Vec<Group> {
+        let others = self.history.never_beside(&queue.declared()).into_iter();
+        let others = others.filter(|other| other.app == queue.app && !lacks_subscription(queue));
+        others.map(|other| Group { site: queue.site.clone(), ..other.clone() }).collect()
+    }
+
     /// The queue whose subscriber can be asked about `queue`: itself, or a declared one with the same inbox.
     pub(super) fn asked_for(&self, queue: &Group, routes: &dyn Routes) -> Option<Group> {
         let is_declared = |queue: &Group| routes.router().subscriptions.component(queue).is_some();
@@ -324,9 +329,7 @@ impl Log {
         let inbox = &self.subscribers.get(queue)?.position.inbox;
         let sharing = self.subscribers.iter().filter(|(_, other)| other.position.inbox == *inbox);
         // A renamed group names its inbox only with its first message, which may be far off.
-        let renamed = self.history.never_beside(&queue.declared()).into_iter();
-        let renamed = renamed.filter(|other| other.app == queue.app && !lacks_subscription(queue));
-        let renamed = renamed.map(|other| Group { site: queue.site.clone(), ..other.clone() });
+        let renamed = self.other_names(queue);
         let sharing = sharing.map(|(other, _)| other);
         // The others wait for this answer, so a group that is down must not hold it up.
         let serves = |other: &&Group| is_declared(other) && !routes.serving(other).is_empty();
@@ -436,7 +439,7 @@ impl Outbox {
             if lacking.is_empty() {
                 return subscriber.probe.end(now.plus(PROBE_INTERVAL));
             }
-            let catch_up = CatchUp::new(queue.clone(), lacking.clone(), lacking);
+            let catch_up = CatchUp::new(queue.clone(), lacking);
             return log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(catch_up))));
         };
 
@@ -464,7 +467,7 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) {
-        let CatchUp { queue, lacking, unseen, bookmark, has_found, .. } = done;
+        let CatchUp { queue, mut lacking, unseen, bookmark, has_found, .. } = done;
         if has_found {
             // The newer messages must come after them.
             self.withdraw_waiting(log, &queue, |_| true, out);
@@ -473,6 +476,9 @@ impl Outbox {
         }
 
         let subscriber = self.subscriber(log, &queue);
+        if bookmark.is_none() {
+            lacking.extend(subscriber.position.marks().filter(|mark| unseen.contains(*mark)));
+        }
         let lost = subscriber.position.caught_up(&lacking, bookmark, !unseen.is_empty(), cx.wall);
         out.lost.extend(lost.map(|lost| (queue, lost)));
         subscriber.has_new_position = true;

@@ -1,23 +1,31 @@
 //! The inboxes that the manifests declare.
 //!
 //! A log learns an inbox from its subscriber. The manifest counts only for a message that has arrived without an envelope, as
-//! at a node of 0.3: the log then checks that inbox as soon as it can be asked.
+//! at a node of 0.3 or in a bundle: the log then checks that inbox as soon as it can be asked.
 
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{ComponentId, LocalName};
 use wattle_contracts::message::Group;
-use wattle_contracts::record::App;
+use wattle_contracts::record::{App, StoreInstance};
 
 use super::{Log, LogContext, versions};
+use crate::outbox::inbox_entry::inbox_name;
 
-/// The last declared inbox of each group that has one.
+/// The last declared inbox of each group that has one, with the `per` of its store.
 #[derive(Debug, Default)]
-pub(super) struct DeclaredInboxes(BTreeMap<Group, ComponentId>);
+pub(super) struct DeclaredInboxes(BTreeMap<Group, (ComponentId, Option<String>)>);
 
 impl DeclaredInboxes {
     pub(super) fn has(&self, queue: &Group) -> bool {
         self.0.contains_key(&queue.declared())
+    }
+
+    /// The name of the inbox of `queue`, unless that depends on the node that runs its subscriber.
+    pub(super) fn name(&self, queue: &Group) -> Option<String> {
+        let (store, per) = self.0.get(&queue.declared())?;
+        let labels = queue.site.iter().map(|site| (site.label().into(), site.value().into()));
+        StoreInstance::of(store.clone(), per.as_deref(), &labels.collect()).as_ref().map(inbox_name)
     }
 
     pub(super) fn update(&mut self, cx: LogContext<'_>) {
@@ -28,8 +36,9 @@ impl DeclaredInboxes {
                 let inbox = all.next().flatten().filter(|first| all.all(|it| it == Some(first)));
 
                 let group = Group::new(app.name.clone(), name.clone());
+                let per = inbox.and_then(|inbox| app.providers.get(inbox)?.per.clone());
                 match inbox.map(|inbox| ComponentId::new(app.name.clone(), inbox.clone())) {
-                    Some(store) => self.0.insert(group, store),
+                    Some(store) => self.0.insert(group, (store, per)),
                     None => self.0.remove(&group),
                 };
             }
@@ -46,7 +55,7 @@ fn inbox_in<'a>(app: &'a App, group: &LocalName) -> Option<Option<&'a LocalName>
 impl Log {
     /// The name of the inbox that records the messages of `queue`, unless its subscriber has named another store.
     pub(super) fn declared_inbox(&self, queue: &Group) -> Option<String> {
-        let store = self.inboxes.0.get(&queue.declared())?.to_string();
+        let store = self.inboxes.0.get(&queue.declared())?.0.to_string();
         match self.subscribers.get(queue).and_then(|one| one.position.inbox.as_ref()) {
             Some(named) => (named.split(' ').next() == Some(&store)).then(|| named.clone()),
             // A site may stay on an earlier version for long.

@@ -95,6 +95,8 @@ pub(super) enum Purpose {
     Prune(Pruning),
     /// Gives unclaimed messages to the groups that subscribe to them now.
     Reclaim,
+    /// Finds the messages that the inboxes across air gaps have recorded.
+    Survey,
     Order(Ticket, Order),
 }
 
@@ -152,7 +154,7 @@ impl Job {
             Purpose::Prune(pruning) => Some(Part::Retained(pruning.class.clone())),
             Purpose::Reclaim => Some(Part::Unclaimed),
             Purpose::Order(_, Order::Record | Order::Dismiss(_)) => None,
-            Purpose::CatchUp(_) | Purpose::Order(..) => Some(Part::All),
+            Purpose::CatchUp(_) | Purpose::Survey | Purpose::Order(..) => Some(Part::All),
         }
     }
 }
@@ -169,13 +171,15 @@ impl Log {
         }
     }
 
+    /// Plans a job before all that have not begun.
+    pub(super) fn plan_first(&mut self, purpose: Purpose) {
+        let has_begun =
+            self.jobs.front().is_some_and(|job| job.stage != Stage::Preparing || job.is_writing);
+        self.jobs.insert(has_begun.into(), Job::new(purpose));
+    }
+
     /// The queues of `group` that subscribe to `row`; of any group without one.
-    pub(super) fn takers(
-        &self,
-        row: &Row,
-        group: Option<&Group>,
-        cx: LogContext<'_>,
-    ) -> Vec<Group> {
+    fn takers(&self, row: &Row, group: Option<&Group>, cx: LogContext<'_>) -> Vec<Group> {
         let recipients = self.check(row, cx).and_then(|checked| checked.recipients(cx).ok());
         let recipients = recipients.into_iter().flatten();
         recipients.filter(|queue| group.is_none_or(|group| group.includes(queue))).collect()
@@ -329,6 +333,12 @@ impl Outbox {
                     let takers = log.takers(&row, None, cx);
                     job.count += log.send_again(&mut row, takers, cx);
                 }
+                Purpose::Survey => {
+                    log.track(
+                        row.key.id(),
+                        row.progress.iter().map(|(queue, it)| (queue, Some(it))),
+                    );
+                }
                 Purpose::Order(_, order) => {
                     job.count += self.carry_out(log, order, &mut row, cx, out)
                 }
@@ -425,7 +435,7 @@ impl Outbox {
             Purpose::CatchUp(catch_up) => self.caught_up(log, *catch_up, cx, out),
             Purpose::Order(ticket, _) => self.logs.orders.end(ticket, Ok(job.count)),
             Purpose::Prune(_) => log.pruned_at = Some(cx.now),
-            Purpose::Reclaim => {}
+            Purpose::Reclaim | Purpose::Survey => {}
         }
     }
 }

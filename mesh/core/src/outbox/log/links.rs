@@ -11,6 +11,7 @@ use wattle_contracts::wire::reasons::Reason;
 use super::position::Bookmarks;
 use super::store::{Progress, RowKey, State};
 use super::{Log, LogContext, LogId, LogName, LogOutput, RESULT_DELAY, tables};
+use crate::outbox::carried::is_parked_across_gap;
 use crate::outbox::{Action, Outbox, OutboxTime, QueueKey, Sending, SequenceMap, Settled};
 
 /// Maximum total size of the bodies that stay in memory for their first delivery, in bytes.
@@ -122,7 +123,7 @@ impl Link {
         self.details.as_ref().map_or(&[], |details| &details.formerly)
     }
 
-    fn progress(&self, state: State, attempts: u32, note: String) -> Progress {
+    pub(super) fn progress(&self, state: State, attempts: u32, note: String) -> Progress {
         Progress { state, attempts, note, since: self.since, seen: self.seen }
     }
 
@@ -433,7 +434,9 @@ impl Outbox {
                 let Some(queue) = self.queues.get_mut(&QueueKey::own(group.clone())) else {
                     continue;
                 };
-                if parked.is_some() || (is_unsent && !queue.is_in_doubt(sequence)) {
+                // One that is parked across an air gap may have been retried there.
+                let is_parked_here = parked.is_some_and(|why| !is_parked_across_gap(&why));
+                if is_parked_here || (is_unsent && !queue.is_in_doubt(sequence)) {
                     queue.settle_any(&group, sequence, Settled::Expired, &mut out.actions);
                 }
             }
@@ -473,7 +476,7 @@ impl Outbox {
         &mut self,
         log: &mut Log,
         queue: &Group,
-        is_meant: impl Fn(&Link) -> bool,
+        mut is_meant: impl FnMut(&Link) -> bool,
         out: &mut LogOutput,
     ) {
         let held = self.queues.get(&QueueKey::own(queue.clone()));

@@ -21,6 +21,8 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::message::{FromLog, Group, MessageId};
 use wattle_contracts::trust::UnixMillis;
 
+use super::carried::IdSet;
+
 /// Maximum number of marks. Each of the newer half stands for one message, and older ones for ever more.
 const MAX_MARKS: usize = 48;
 
@@ -58,6 +60,15 @@ pub(super) struct Position {
     /// The queues of former groups whose heads its own vouch for.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     formers: BTreeSet<Group>,
+    /// The present round of its questions [across an air gap](super::carried).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) round: Option<u64>,
+    /// The message with which the next of those begins, if the last could not cover all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) unchecked: Option<MessageId>,
+    /// The unconfirmed messages that a new inbox across an air gap lacked. They may have been handled without it.
+    #[serde(skip_serializing_if = "IdSet::is_empty")]
+    pub(super) earlier: IdSet,
 }
 
 /// Deleted messages that were acknowledged one after another. An inbox that has the last has them all.
@@ -102,7 +113,7 @@ pub(super) fn is_bookmark(head: &MessageId) -> bool {
 }
 
 /// Whether a head is one that no inbox has. That an inbox lacks it proves no loss.
-pub(super) fn is_made_up(head: &MessageId) -> bool {
+fn is_made_up(head: &MessageId) -> bool {
     head.publisher == bookmark_publisher([0; 32])
 }
 
@@ -112,8 +123,14 @@ impl Position {
         if self.inbox == self.recorded_in { &self.heads } else { &[] }
     }
 
+    /// The marks that it must have.
     pub(super) fn marks(&self) -> impl Iterator<Item = MessageId> {
-        self.marks.iter().map(|mark| mark.id)
+        self.marks.iter().map(|mark| mark.id).filter(|_| self.inbox == self.recorded_in)
+    }
+
+    /// Makes the answers to all earlier questions across an air gap invalid.
+    pub(super) fn end_round(&mut self) {
+        self.round = self.round.map(|round| round.wrapping_add(1));
     }
 
     /// Whether `inbox` is the one whose position this is.
@@ -192,7 +209,7 @@ impl Position {
     }
 
     /// Ends a catch-up, at whose start the inbox has recorded `bookmark`, and has lacked the `lacking` heads and marks.
-    /// If the log `is_missing` one of those heads, that was lost before `now`.
+    /// If the log `is_missing` a message that the inbox lacks, that was lost before `now`.
     pub(super) fn caught_up(
         &mut self,
         lacking: &[MessageId],
@@ -200,8 +217,14 @@ impl Position {
         is_missing: bool,
         now: UnixMillis,
     ) -> Option<LostMessages> {
-        // Deliveries overlap, so the marks beside a lacking one may stand for lost messages too.
-        let first_lost = self.marks.iter().position(|mark| lacking.contains(&mark.id));
+        self.end_round();
+
+        // Deliveries overlap, so the marks beside a lacking one may stand for lost messages too. So may all that the same
+        // inventory has confirmed, which share two ranks.
+        let first_lost = self.marks.iter().find(|mark| lacking.contains(&mark.id));
+        let first_lost =
+            first_lost.map(|lost| lost.rank.saturating_sub(self.round.is_some().into()));
+        let first_lost = first_lost.map(|rank| self.marks.partition_point(|mark| mark.rank < rank));
         let affected = first_lost.and_then(|at| self.marks.get(at.saturating_sub(1)..));
         let times = || affected.into_iter().flatten().map(|mark| mark.seen);
         let after = times().map(|(first, _)| UnixMillis(first.0.saturating_sub(1))).min();
@@ -210,8 +233,7 @@ impl Position {
 
         self.heads.retain(|head| !lacking.contains(head));
         self.marks.retain(|mark| !lacking.contains(&mark.id));
-        let vouches = bookmark.or(self.marks.last().map(|mark| mark.id));
-        self.heads.extend(vouches.filter(|id| !self.heads.contains(id)));
+        self.heads.extend(bookmark);
 
         let until = until?;
         let is_full = self.lost.len() >= MAX_GAPS;

@@ -13,6 +13,7 @@ use wattle_contracts::id::Subject;
 use wattle_contracts::message::Group;
 
 pub use self::placing::CopiedMessage;
+pub(super) use self::placing::is_carried;
 use super::store::{Part, Request, Row, Scan};
 use super::{Log, LogContext, LogOutput, PAGE, lacks_subscription};
 use crate::outbox::{Outbox, PublishedFrom, QueueKey, SitePublishError};

@@ -71,6 +71,8 @@ impl Pruning {
         log.changes.pruned.push(row.key.position);
         for (queue, progress) in &row.progress {
             let Some(subscriber) = log.subscribers.get_mut(queue) else { continue };
+            subscriber.track(row.key.id(), None);
+            subscriber.has_new_position |= subscriber.position.earlier.remove(row.key.id());
             if progress.state == State::Unclaimed {
                 subscriber.position.given_up += 1;
                 subscriber.has_new_position = true;

@@ -256,8 +256,7 @@ impl Outbox {
                 let has_ended = held.is_some_and(|held| held.attempts(sequence).is_none());
                 let is_replaced = (self.subscriber(log, &queue).loading.has_lacked || has_ended)
                     && parked.is_none()
-                    && log.knows_inbox(&queue)
-                    && !is_carried(&queue, cx);
+                    && log.knows_inbox(&queue);
                 let known = row.progress.get(&queue).map(|progress| progress.state);
                 let held = self.queues.get_mut(&QueueKey::own(queue.clone()));
                 if let Some((held, progress)) = held.zip(row.progress.get(&queue)) {
@@ -342,7 +341,13 @@ impl Outbox {
             }
         }
         for queue in uncopied {
-            self.withdraw_waiting(log, &queue, |link| !link.is_copied, out);
+            // A later row may have a copy already, for the sake of another queue, and must stay behind them.
+            let mut has_begun = false;
+            let is_meant = |link: &Link| {
+                has_begun |= !link.is_copied;
+                has_begun
+            };
+            self.withdraw_waiting(log, &queue, is_meant, out);
         }
     }
 }
@@ -363,7 +368,7 @@ fn needs_copies(queue: &Group, cx: LogContext<'_>) -> bool {
 }
 
 /// Whether a bundle may carry the messages of `queue`.
-pub(super) fn is_carried(queue: &Group, cx: LogContext<'_>) -> bool {
+pub(in crate::outbox::log) fn is_carried(queue: &Group, cx: LogContext<'_>) -> bool {
     let mut online = cx.routes.router().subscriptions.online_sites().keys();
     cx.routes.gap(queue).is_some() || online.any(|site| cx.routes.needs_line_of(site, queue))
 }

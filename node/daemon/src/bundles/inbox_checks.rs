@@ -1,0 +1,111 @@
+//! Collects the part of an inventory by which logs check the inboxes across a gap: questions, and the answers to them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+use tokio::task::spawn_blocking;
+use wattle_contracts::bundle::{CargoKind, Holding};
+use wattle_contracts::call::CallError;
+use wattle_mesh_core::bundles::{Exchange, Route};
+use wattle_mesh_net::{Messenger, NodeView};
+
+use super::Bundles;
+use super::protocol::{Request, internal, no_frames};
+
+/// Maximum total size of the questions and answers in an inventory, in bytes. A whole inventory must stay below 4 MiB.
+const MAX_BYTES: u64 = 1 << 20;
+
+impl Bundles {
+    /// Asks the sources of messages for their questions and answers. It must follow [`Bundles::gather`], so that the inboxes have
+    /// had every message that the positions confirm. They take at most a quarter of the bundle's `max_size`.
+    pub(super) async fn gather_inbox_checks(
+        self: &Arc<Self>,
+        route: &Route,
+        exchange: &Exchange,
+        max_size: Option<u64>,
+        warnings: &mut Vec<String>,
+    ) -> Vec<Holding> {
+        let can_check = self.state.messenger().is_some_and(Messenger::can_check_inboxes);
+        let Some(cargo) = self.cargo_of(CargoKind::MESSAGES).filter(|_| can_check) else {
+            return Vec::new();
+        };
+        let turn = self.turn(route, exchange, cargo.kind(), None);
+        let sources = cargo.sources(&turn).await.unwrap_or_default();
+        let view = self.state.view().unwrap_or_default();
+        let nodes = sources.iter().filter_map(|source| view.node(source.node));
+
+        let ask = async |node: &NodeView| {
+            // The nodes of other cells only ask, which spares their lines.
+            let theirs =
+                if node.cell == *route.near() { turn.known.theirs.clone() } else { Vec::new() };
+            let request = Request::InboxChecks(route.peer().clone(), theirs);
+            (node.id, self.ask::<Vec<(String, Vec<u8>)>>(node.id, request, no_frames()).await)
+        };
+        // Most nodes give the same answers.
+        let mut unique = BTreeMap::new();
+        for (node, checks) in
+            join_all(nodes.filter(|it| it.is_self || it.is_reachable()).map(ask)).await
+        {
+            match checks {
+                Ok(checks) => unique.extend(checks.into_iter().map(|check| (check, node))),
+                Err(error) => warnings.push(format!(
+                    "the node {} checks for restored inboxes only with a later bundle: {}",
+                    self.name_of(node),
+                    error.message
+                )),
+            }
+        }
+
+        let holding =
+            |((name, position), node)| Holding { kind: cargo.kind(), node, name, position };
+        let mut all: Vec<Holding> = unique.into_iter().map(holding).collect();
+        if !fit(&mut all, max_size.map_or(MAX_BYTES, |size| MAX_BYTES.min(size / 4))) {
+            warnings.push(
+                "some checks for restored inboxes did not fit: if that recurs, raise or omit `--max-size`".into(),
+            );
+        }
+        all
+    }
+
+    /// This node's questions for the other end of `route`, its answers to those among `theirs`, and those that it passes on between
+    /// offline sites. Reads the disk.
+    pub(super) async fn inbox_checks(
+        self: &Arc<Self>,
+        route: &Route,
+        theirs: &[Holding],
+    ) -> Result<Vec<(String, Vec<u8>)>, CallError> {
+        let messenger =
+            self.state.messenger().ok_or_else(|| internal("this node is still starting"))?;
+        let mut all = messenger.log_questions(&route.site, theirs).await.map_err(internal)?;
+        all.extend(messenger.log_answers(theirs).await);
+
+        for another in messenger.relayed_sites(&route.site) {
+            let this = Arc::clone(self);
+            let exchange =
+                spawn_blocking(move || this.exchanges.load(&another)).await.map_err(internal)?;
+            all.extend(messenger.relayed_log_holdings(
+                exchange.their_holdings(),
+                &route.site,
+                theirs,
+            ));
+        }
+        Ok(all)
+    }
+}
+
+/// Keeps the holdings that fit into `room`, and returns whether all do. They are chosen at random, so that each gets its turn.
+fn fit(all: &mut Vec<Holding>, mut room: u64) -> bool {
+    let count = all.len();
+    all.shuffle(&mut SmallRng::from_os_rng());
+    all.retain(|one| {
+        let size = size_of::<Holding>() + one.name.len() + one.position.len();
+        let left = room.checked_sub(size as u64);
+        room = left.unwrap_or(room);
+        left.is_some()
+    });
+    all.len() == count
+}
