@@ -154,7 +154,7 @@ impl Plan {
         sales.queue.max_messages = self.max_messages;
         sales.retain_millis = Some(self.retain.as_millis() as u64);
 
-        let subscriptions = Subscriptions::new([&app]);
+        let subscriptions = Subscriptions::with_offline_sites(&[&app], Default::default());
         let signer = SigningKey::from_seed([1; 32]).unwrap();
         let key = RecordKey::App(app.name.clone());
         let at = Hlc { millis: 1, counter: 0 };

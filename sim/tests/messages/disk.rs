@@ -5,8 +5,8 @@ use std::convert::Infallible;
 
 use wattle_contracts::message::{Group, Stamp};
 use wattle_mesh_core::outbox::{
-    CopiedMessage, LogEntries, NodeReply, NodeTask, NodeWrite, Settled, StoredGroup, StoredMessage,
-    has_row,
+    CopiedMessage, LogEntries, NodeReply, NodeTask, NodeWrite, Origin, Settled, StoredGroup,
+    StoredMessage, StreamRow, has_row,
 };
 
 #[derive(Clone, Default)]
@@ -16,22 +16,33 @@ pub(crate) struct Disk {
     pub(crate) bodies: BTreeMap<u64, Vec<u8>>,
     pub(crate) groups: BTreeMap<Group, StoredGroup>,
     pub(crate) entries: BTreeMap<String, Vec<u8>>,
+    pub(crate) streams: BTreeMap<String, Vec<u8>>,
     /// The numbers of all messages that were published to it.
     pub(crate) published: BTreeSet<usize>,
 }
 
 impl Disk {
     pub(crate) fn keep(&mut self, copy: CopiedMessage) {
+        self.keep_carried(copy, None);
+    }
+
+    pub(crate) fn keep_carried(&mut self, copy: CopiedMessage, origin: Option<Origin>) {
         let CopiedMessage { sequence, subject, body, taken, through, groups } = copy;
         let groups: Vec<_> = groups.into_iter().map(|group| (group, None)).collect();
         let size = body.len();
         self.bodies.insert(sequence, body);
         self.next = self.next.max(sequence + 1);
         if !groups.is_empty() {
-            let message =
-                StoredMessage { sequence, subject, size, taken, through, origin: None, groups };
+            let message = StoredMessage { sequence, subject, size, taken, through, origin, groups };
             self.copies.insert(sequence, message);
         }
+    }
+
+    pub(crate) fn save(&mut self, StreamRow { key, value }: StreamRow) {
+        match value {
+            Some(value) => self.streams.insert(key, value),
+            None => self.streams.remove(&key),
+        };
     }
 
     pub(crate) fn settle(&mut self, group: &Group, sequence: u64, how: &Settled) {

@@ -4,12 +4,14 @@
 //! of sales, faults, restores and operator's commands ([`steps`]). Statements, deliveries, replies and disk writes each take
 //! their own time, so any step can fall between them. Then the faults end, and the [`oracles`] look for each message.
 //!
-//! Some seeds publish outside transactions instead, into the log on one node ([`on_node`]).
+//! Some seeds publish outside transactions instead, into the log on one node ([`on_node`]). Each seed runs by line, and across an
+//! [`air_gap`].
 //!
 //! It is a program of its own, so that it can be changed without compiling the simulator.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
+mod air_gap;
 mod app;
 mod contents;
 mod database;
@@ -32,6 +34,7 @@ use wattle_mesh_core::time::Time;
 use wattle_sim::rng::Seeded;
 use wattle_sim::stores::seeds;
 
+use self::air_gap::AirGap;
 use self::app::{Declared, Plan};
 use self::messages::Message;
 use self::network::{Flight, OlderNode};
@@ -47,11 +50,13 @@ const START: UnixMillis = UnixMillis(1_800_000_000_000);
 const ON_NODE: Range<u64> = 3000..5000;
 
 /// Seeds that have found a fault.
-const REGRESSIONS: [u64; 40] = [
+const REGRESSIONS: [u64; 41] = [
     175, 286, 287, 338, 404, 456, 482, 614, 716, 799, 881, 892, 917, 975, 1050, 1228, 1595, 1717,
     1736, 1953, 2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3359, 3398, 3915, 4068, 4198, 4258,
-    4377, 4823, 5656, 5783, 6748, 7351,
+    4377, 4823, 5656, 5783, 6238, 6748, 7351,
 ];
+const AIR_GAP_REGRESSIONS: [u64; 12] =
+    [31, 48, 56, 173, 184, 280, 387, 3016, 3045, 3079, 3216, 3299];
 
 /// A fault in the driver, which an oracle must catch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +70,7 @@ enum Mutant {
     ClockRaces,
     Polls,
     NeverPrunes,
+    NeverAnswers,
 }
 
 /// The run of one seed.
@@ -82,7 +88,8 @@ struct Run {
     older: Option<OlderNode>,
     shop: Shop,
     on_node: Option<OnNode>,
-    senders: [Sender; 2],
+    air_gap: Option<AirGap>,
+    senders: [Sender; 3],
     leader: usize,
     receiver: Receiver,
     flights: Vec<Flight>,
@@ -107,7 +114,8 @@ impl Run {
             older: OlderNode::draw(&mut rng),
             shop: Shop::new(),
             on_node: ON_NODE.contains(&(seed % ON_NODE.end)).then(OnNode::new),
-            senders: [0, 1].map(|index| Sender::new(index, &plan.config)),
+            air_gap: None,
+            senders: [0, 1, 2].map(|index| Sender::new(index, &plan.config)),
             leader: 0,
             receiver: Receiver::new(),
             flights: Vec::new(),
@@ -120,6 +128,13 @@ impl Run {
         }
     }
 
+    fn across_air_gap(seed: u64, mutant: Option<Mutant>) -> Self {
+        let mut run = Self::new(seed, mutant);
+        run.air_gap = Some(AirGap::draw(&mut run.rng));
+        run.receiver.is_connected = false;
+        run
+    }
+
     fn run(mut self) -> Self {
         self.note(format!("{:?}, older node: {:?}", self.plan, self.older));
         self.open_log();
@@ -130,7 +145,7 @@ impl Run {
 
     /// Lets each node and each delivery advance. Returns whether anything is still under way.
     fn turn(&mut self) -> bool {
-        let senders = [0, 1].map(|index| self.turn_sender(index));
+        let senders = [0, 1, 2].map(|index| self.turn_sender(index));
         let is_writing = self.turn_writes();
         self.turn_flights();
         senders.contains(&true) || is_writing || !self.flights.is_empty()
@@ -165,13 +180,23 @@ impl Run {
 
 #[test]
 fn each_committed_message_is_handled_once_or_listed() {
-    let failed = |seed| Some((seed, Run::new(seed, None).run().violation?));
+    check_seeds(Run::new, &REGRESSIONS);
+}
+
+#[test]
+fn each_committed_message_is_handled_once_or_listed_across_an_air_gap() {
+    check_seeds(Run::across_air_gap, &AIR_GAP_REGRESSIONS);
+}
+
+fn check_seeds(new: fn(u64, Option<Mutant>) -> Run, regressions: &[u64]) {
+    let failed = |seed| Some((seed, new(seed, None).run().violation?));
     let is_sample = std::env::var_os("WATTLE_MODEL_SEEDS").is_none();
-    let all = seeds(20).chain(ON_NODE.take(10).chain(REGRESSIONS).filter(|_| is_sample));
+    let all =
+        seeds(20).chain(ON_NODE.take(10).chain(regressions.iter().copied()).filter(|_| is_sample));
     let found: Vec<_> = all.filter_map(failed).collect();
     let Some((seed, _)) = found.first() else { return };
 
-    let story = Run::new(*seed, None).run().story.join("\n");
+    let story = new(*seed, None).run().story.join("\n");
     let all: String = found.iter().map(|(seed, why)| format!("seed {seed}: {why:?}\n")).collect();
     panic!("{story}\n{all}repeat the first with: cargo xtask messages --seeds {seed}");
 }
@@ -189,12 +214,14 @@ fn each_oracle_catches_its_mutant() {
         (Mutant::ClockRaces, Oracle::Kept, 1),
         (Mutant::Polls, Oracle::Quiet, 1),
         (Mutant::NeverPrunes, Oracle::Bounded, 1),
+        (Mutant::NeverAnswers, Oracle::Accounted, 1),
     ];
     for (mutant, oracle, first) in known {
+        let new = if mutant == Mutant::NeverAnswers { Run::across_air_gap } else { Run::new };
         let is_caught = |seed: &u64| {
-            let violation = Run::new(*seed, Some(mutant)).run().violation;
+            let violation = new(*seed, Some(mutant)).run().violation;
             violation.is_some_and(|found| found.oracle == oracle)
-                && Run::new(*seed, None).run().violation.is_none()
+                && new(*seed, None).run().violation.is_none()
         };
         let seed = (first..first + 100).find(is_caught);
         println!("{mutant:?}: seed {}", seed.unwrap_or_else(|| panic!("{mutant:?} survives")));

@@ -31,6 +31,8 @@ pub(crate) struct Message {
     pub(crate) was_given_up: bool,
     /// Whether it was in the log while a node of 0.3 was in the mesh.
     pub(crate) has_met_older: bool,
+    /// Whether its log has begun a new run since its commit, which may not know its copy.
+    pub(crate) has_met_new_run: bool,
     pub(crate) fates: [Fate; 3],
 }
 

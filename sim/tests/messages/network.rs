@@ -7,11 +7,12 @@ use rand::seq::SliceRandom as _;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, Group, GroupSite};
 use wattle_mesh_core::outbox::{
-    Handling, MessageRouter, OutboxTime, PublishedFrom, Reach, Routes, SendOutcome, Sending,
+    Gap, Handling, MessageRouter, OutboxTime, PublishedFrom, Reach, Routes, SendOutcome, Sending,
     SitePublishError,
 };
 use wattle_sim::rng::Seeded;
 
+use crate::air_gap::{CARRIER, ship};
 use crate::app::Declared;
 use crate::{Mutant, Run};
 
@@ -49,6 +50,7 @@ pub(crate) struct View<'a> {
     pub(crate) me: NodeId,
     pub(crate) declared: &'a Declared,
     pub(crate) is_connected: bool,
+    pub(crate) is_on_ship: bool,
     pub(crate) older: Option<OlderNode>,
 }
 
@@ -70,6 +72,15 @@ impl Reach for View<'_> {
 
     fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
         None
+    }
+
+    fn gap(&self, group: &Group) -> Option<Gap> {
+        let runs = group.site.is_none() && self.declared.subscriptions.component(group).is_some();
+        (runs && self.is_on_ship).then(|| Gap {
+            site: ship(),
+            peer: "hq".parse().unwrap(),
+            expect: None,
+        })
     }
 
     fn reads_envelopes(&self, _: NodeId) -> bool {
@@ -114,7 +125,7 @@ impl Run {
 
     fn advance(&mut self, Flight { sender, sending, stage }: Flight) -> Option<Flight> {
         let lost = || SendOutcome::Lost("timeout".into());
-        let is_cut = self.fails() || !self.receiver.is_connected;
+        let is_cut = self.fails() || (!self.receiver.is_connected && sender != Some(CARRIER));
         let stage = match stage {
             Stage::Planned => self.load_bodies(sender?, &sending),
             Stage::Sent(_) if is_cut && self.is(Mutant::AcknowledgesLostDelivery) => {

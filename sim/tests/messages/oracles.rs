@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::message::Group;
-use wattle_mesh_core::outbox::{LostMessages, Order, Outbox};
+use wattle_mesh_core::outbox::{LostMessages, Order, Outbox, StoredMessage};
 
+use crate::air_gap::CARRIER;
 use crate::app::{Reader, Takes, WEEK};
 use crate::messages::Message;
 use crate::steps::groups;
@@ -13,6 +14,10 @@ use crate::{Mutant, Run};
 
 /// The most turns that may pass before time must.
 const MAX_TURNS: usize = 5000;
+
+/// The most trips that a stick may need, and the number of those without a change after which it rests.
+const MAX_TRIPS: usize = 1000;
+const CALM_TRIPS: usize = 3;
 
 /// The largest stored value of a log, in bytes.
 const MAX_VALUE: usize = 16 << 10;
@@ -116,16 +121,28 @@ impl Run {
         // A node knows the first copy of a row on the sender's disk by a sequence, which ends when it leaves its queue.
         let has_left_queue =
             self.on_node.is_some() && message.fates[reader as usize].was_resubscribed;
-        let may_repeat =
-            message.may_repeat(reader, group) || (has_left_queue && reader.inbox().is_none());
+        // It also knows a copy for a bundle only by its sequence.
+        let is_copied_again = self.air_gap.is_some()
+            && ((message.has_met_new_run && self.on_node.is_none())
+                || message.is_from_backup
+                || message.fates[reader as usize].was_resubscribed);
+        // A message that is in no log gets a new id when it is retried, which an operator can do on both sides of an air gap.
+        let is_retried_twice = self.air_gap.is_some()
+            && message.lacks_row
+            && message.fates[reader as usize].was_parked;
+        let may_repeat = message.may_repeat(reader, group)
+            || is_retried_twice
+            || ((has_left_queue || is_copied_again) && reader.inbox().is_none());
         self.ensure(may_repeat, Oracle::Once, || format!("{group} books {number} again: {state}"));
     }
 
     pub(crate) fn check_gap(&mut self, queue: Group, lost: LostMessages) {
         self.note(format!("{queue} has a gap: {lost:?}"));
         let reader = Reader::of(&queue).unwrap();
+        // An answer can name messages that a restore of the sender has taken back since its question.
+        let is_gone = |one: &Message| one.is_pruned || (one.is_undone && self.air_gap.is_some());
         let mut is_true = false;
-        for message in self.messages.iter_mut().filter(|one| one.is_pruned && one.is_in(lost)) {
+        for message in self.messages.iter_mut().filter(|one| is_gone(one) && one.is_in(lost)) {
             let fate = &mut message.fates[reader as usize];
             fate.was_in_gap |= fate.was_taken_back;
             // An inbox may have forgotten that it had the message under another name, and then can't rule out its loss.
@@ -142,25 +159,29 @@ impl Run {
         self.note("== the faults end".into());
         self.fault_rate = 0.0;
         self.pace = 1.0;
-        self.receiver.is_connected = true;
+        self.receiver.is_connected |= self.air_gap.is_none();
         self.set_older(None);
-        self.idle(60, SECOND);
+        self.settle(60);
         self.check_bounds();
         // A restore that nobody has recorded is found by the daily probe.
         self.idle(1, Duration::from_secs(25 * 3600));
-        self.idle(120, SECOND);
+        self.settle(120);
         self.check_messages();
 
         self.note("== the operator repairs everything".into());
         self.messages.iter_mut().flat_map(|one| &mut one.fates).for_each(|fate| fate.failures = 0);
         self.subscribe(self.plan.changing, Takes::All);
-        self.idle(60, SECOND);
+        self.settle(60);
         let to = self.plan.group(Reader::Office);
         let from = groups(Reader::Office).into_iter().find(|group| *group != to).unwrap();
         self.tell_outbox(|outbox| outbox.order(&Order::Move { from: from.clone(), to }));
         self.idle(1, SECOND);
-        Reader::ALL.into_iter().for_each(|reader| self.retry(reader));
-        self.idle(60, SECOND);
+        if self.air_gap.is_some() {
+            Reader::ALL.into_iter().for_each(|reader| self.retry(reader, CARRIER..CARRIER + 1));
+            self.settle(60);
+        }
+        Reader::ALL.into_iter().for_each(|reader| self.retry(reader, 0..CARRIER));
+        self.settle(60);
         self.check_messages();
         self.check_order();
         if self.messages.iter().any(|message| message.lacks_row) {
@@ -172,6 +193,24 @@ impl Run {
         self.idle(20, SECOND);
         self.check_empty();
         self.check_quiet();
+    }
+
+    /// Lets some `seconds` pass. Before, a stick travels until several trips have changed nothing.
+    fn settle(&mut self, seconds: usize) {
+        let mut calm_trips = 0;
+        for _ in 0..MAX_TRIPS {
+            if self.air_gap.is_none() || calm_trips == CALM_TRIPS {
+                return self.idle(seconds, SECOND);
+            }
+            let state = |run: &Self| {
+                run.senders.each_ref().map(|it| (it.disk.copies.clone(), it.disk.streams.clone()))
+            };
+            let before = state(self);
+            self.carry(4);
+            self.idle(5, SECOND);
+            calm_trips = if state(self) == before { calm_trips + 1 } else { 0 };
+        }
+        self.ensure(false, Oracle::Quiet, || "the stick never stops carrying messages".into());
     }
 
     /// Lets `count` pauses pass. After each, the nodes work until they wait for a time.
@@ -229,14 +268,20 @@ impl Run {
         // The inbox of a removed group can be asked only when the group returns, which it does before the last check.
         let is_unasked = self.plan.takes[reader as usize] == Takes::Removed;
         // An inbox can be checked for a message without an envelope only while the log retains that.
-        let is_unchecked = fate.came_bare && (message.is_pruned || message.lacks_row);
+        let is_unchecked =
+            fate.came_bare && message.has_met_older && (message.is_pruned || message.lacks_row);
         // A node of 0.3 takes a copy from a backup for handled if it was taken out of its queue after that backup.
         let is_below_floor = message.is_from_backup
             && message.has_met_older
             && (reader.inbox().is_none() || message.lacks_row)
             && (fate.was_parked || fate.was_resubscribed);
+        // If the line returns before the stick, a node without an inbox acknowledges what it has parked. It stays listed there.
+        let is_parked_across_gap = fate.was_parked
+            && (reader.inbox().is_none() || message.lacks_row)
+            && self.is_queued_on(CARRIER, number, reader);
         fate.is_open()
             || is_below_floor
+            || is_parked_across_gap
             || (message.lacks_row && self.is_queued(number, reader))
             || fate.has_expired
             || fate.was_dropped
@@ -247,9 +292,34 @@ impl Run {
 
     /// Whether the leader's disk has a message in a queue of `reader`.
     fn is_queued(&self, number: usize, reader: Reader) -> bool {
-        let disk = &self.senders[self.leader].disk;
+        self.is_queued_on(self.leader, number, reader)
+    }
+
+    fn is_queued_on(&self, sender: usize, number: usize, reader: Reader) -> bool {
+        let disk = &self.senders[sender].disk;
         let copies = disk.copies.values().filter(|it| disk.number(it.sequence) == Some(number));
         copies.flat_map(|it| &it.groups).any(|(queue, _)| Reader::of(queue) == Some(reader))
+    }
+
+    /// Whether messages that wait for an operator may have used up the space for copies.
+    fn is_full(&self) -> bool {
+        let is_stuck = |copy: &&StoredMessage| {
+            let mut queues = copy.groups.iter();
+            queues.any(|(queue, parked)| {
+                parked.is_some() || !self.declared.subscriptions.takes(queue, &copy.subject)
+            })
+        };
+        let stuck_on =
+            |sender: usize| self.senders[sender].disk.copies.values().filter(is_stuck).count();
+        // On a node, rows without a copy take that space too.
+        let status = self.status(self.leader).into_iter().filter(|_| self.on_node.is_some());
+        let is_served = |queue: &Group| {
+            queue.site.is_none() && self.declared.subscriptions.component(queue).is_some()
+        };
+        let rows: usize =
+            status.map(|it| it.parked + if is_served(&it.group) { 0 } else { it.waiting }).sum();
+        let stuck = stuck_on(CARRIER).max(stuck_on(self.leader) + rows);
+        self.plan.max_messages.is_some_and(|most| stuck >= most as usize)
     }
 
     fn listed_gaps(&self, reader: Reader) -> Vec<LostMessages> {
@@ -266,6 +336,8 @@ impl Run {
                 && !self.plan.takes(reader, message.subject)
                 && self.is_queued(number, reader)
         });
+        // Copies for a bundle keep their space until they are confirmed.
+        let is_clogged = is_clogged || (self.air_gap.is_some() && self.is_full());
         let stranded = self.messages.iter().position(|message| {
             let fate = &message.fates[reader as usize];
             let waits = fate.is_open() && fate.state.as_deref() != Some("parked");
@@ -285,7 +357,10 @@ impl Run {
         let own = status.iter().filter(|status| is_own(&status.group));
         let listed: usize = own.map(|status| status.waiting + status.parked).sum();
         // The node's disk may also hold copies of messages that another leader has settled, or that a restore has undone.
-        let has_strays = self.messages.iter().any(|one| one.has_met_older);
+        let has_strays = self
+            .messages
+            .iter()
+            .any(|one| one.has_met_older || (one.has_met_new_run && self.air_gap.is_some()));
         self.ensure(listed == open || (has_strays && listed > open), Oracle::Drained, || {
             format!("{open} messages are open for {reader:?}, and {listed} listed: {status:?}")
         });

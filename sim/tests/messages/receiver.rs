@@ -14,8 +14,10 @@ use wattle_mesh_core::outbox::{
     inbox_entry,
 };
 
+use crate::air_gap::CARRIER;
 use crate::app::Reader;
 use crate::database::Database;
+use crate::disk::Disk;
 use crate::network::{OlderNode, RECEIVER, Stage};
 use crate::{Mutant, Run};
 
@@ -41,8 +43,8 @@ pub(crate) struct Receiver {
     inbox: Inbox,
     /// The node's disk.
     remembered: Vec<(Group, Remembered)>,
-    /// Its length at each backup of the office's database.
-    backups: Vec<usize>,
+    /// Its length at each backup of the office's database, and the node's outbox.
+    backups: Vec<(usize, Disk)>,
 }
 
 impl Receiver {
@@ -54,14 +56,14 @@ impl Receiver {
             databases: Reader::ALL.map(|_| Database::new(BOOKS)),
             inbox: Inbox::default(),
             remembered: Vec::new(),
-            backups: vec![0],
+            backups: vec![(0, Disk::default())],
         }
     }
 
-    pub(crate) fn back_up(&mut self) {
+    pub(crate) fn back_up(&mut self, outbox: &Disk) {
         self.databases[Reader::Office as usize].back_up();
         self.databases[Reader::Warehouse as usize].back_up();
-        self.backups.push(self.remembered.len());
+        self.backups.push((self.remembered.len(), outbox.clone()));
     }
 
     /// The messages that `reader` has handled, in order.
@@ -81,6 +83,9 @@ impl Run {
             }
         }
         self.receiver.inbox = inbox;
+        self.flights
+            .retain(|flight| flight.sender != Some(CARRIER) && flight.sending.on_behalf.is_none());
+        self.restart_sender(CARRIER);
 
         for flight in self.flights.iter_mut().filter(|it| matches!(it.stage, Stage::Handling(_))) {
             flight.stage = Stage::Ended(SendOutcome::Lost("connection reset".into()));
@@ -102,7 +107,7 @@ impl Run {
         if reader == Reader::Office {
             self.receiver.backups.truncate(backup + 1);
             if self.rng.random_bool(0.4) {
-                self.restore_receivers_disk(self.receiver.backups[backup]);
+                self.restore_receivers_disk(backup);
             }
         }
 
@@ -125,7 +130,10 @@ impl Run {
         self.review();
     }
 
-    fn restore_receivers_disk(&mut self, length: usize) {
+    fn restore_receivers_disk(&mut self, backup: usize) {
+        let (length, outbox) = self.receiver.backups[backup].clone();
+        let carrier = &mut self.senders[CARRIER];
+        carrier.disk = Disk { next: carrier.disk.next, ..outbox };
         self.note("the receiver's own disk is restored too".into());
         self.receiver.remembered.truncate(length);
         self.restart_receiver();
@@ -144,7 +152,7 @@ impl Run {
         };
 
         let now = self.now();
-        let checked = check_delivery(&delivery, target, Some(delivery.publisher), router);
+        let checked = check_delivery(&delivery, target, Some(delivery.remembered_as()), router);
         match checked.and_then(|()| Handling::begin(now, delivery, &mut self.receiver.inbox)) {
             Ok(handling) => Stage::Handling(Box::new(handling)),
             Err(refused) => Stage::Ended(refused.into()),
@@ -189,6 +197,7 @@ impl Run {
     ) -> Result<(), CallError> {
         let reader = Reader::of(&arrival.group).unwrap();
         let entry = inbox_entry(&self.declared.desired, component, arrival, self.wall())?;
+        assert!(entry.is_some() || !arrival.is_question(), "a question has reached a handler");
         let number = str::from_utf8(body).unwrap().parse::<usize>().ok();
         if let Some(number) = number {
             let fate = &mut self.messages[number].fates[reader as usize];

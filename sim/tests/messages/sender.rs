@@ -8,11 +8,12 @@ use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_mesh_core::outbox::{
     Action, Bodies, Config, CopiedMessage, GroupStatus, LogContext, LogId, LogName, LogOutput,
-    LogTask, NodeReply, NodeTask, Outbox, OutboxTime, OutboxWriter, Routes as _, SendOutcome,
-    Sending, Settled, Statements, StoredMessage, logged_providers,
+    LogTask, NodeReply, NodeTask, Origin, Outbox, OutboxTime, OutboxWriter, Routes as _,
+    SendOutcome, Sending, Settled, Statements, StoredMessage, logged_providers,
 };
 use wattle_mesh_core::time::Time;
 
+use crate::air_gap::CARRIER;
 use crate::app::Reader;
 use crate::database::Database;
 use crate::disk::Disk;
@@ -33,7 +34,7 @@ pub(crate) struct Shop {
     pub(crate) tasks: usize,
 }
 
-/// A node that can serve the shop's database.
+/// A node that can serve the shop's database, or the [`CARRIER`].
 pub(crate) struct Sender {
     id: NodeId,
     pub(crate) outbox: Outbox,
@@ -70,14 +71,21 @@ impl Shop {
 
 impl Sender {
     pub(crate) fn new(index: u8, config: &Config) -> Self {
-        Self::start(NodeId::from_bytes([index + 1; 32]), Disk::default(), config)
+        let id = if usize::from(index) == CARRIER {
+            RECEIVER
+        } else {
+            NodeId::from_bytes([index + 1; 32])
+        };
+        Self::start(id, Disk::default(), config)
     }
 
     fn start(id: NodeId, disk: Disk, config: &Config) -> Self {
         let stored = disk.copies.values().cloned();
+        let mut outbox = Outbox::new(config.clone(), disk.next.max(1), stored, disk.groups.clone());
+        outbox.load_streams(disk.streams.values());
         Self {
             id,
-            outbox: Outbox::new(config.clone(), disk.next.max(1), stored, disk.groups.clone()),
+            outbox,
             log: None,
             task: None,
             log_wakes: Time::ZERO,
@@ -92,7 +100,12 @@ impl Sender {
         if !self.outbox.settle_in_logs(&mut settled).is_empty() {
             self.log_wakes = Time::ZERO;
         }
+        self.prepare_settling(&settled);
         self.settling.extend(settled);
+    }
+
+    fn prepare_settling(&mut self, settled: &[(Group, u64, Settled)]) {
+        self.outbox.rows_before_settling(settled).into_iter().for_each(|row| self.disk.save(row));
     }
 
     /// Records that its copies are no longer tied to their rows.
@@ -103,6 +116,7 @@ impl Sender {
 
 impl Run {
     pub(crate) fn open_log(&mut self) {
+        self.messages.iter_mut().for_each(|message| message.has_met_new_run = true);
         let sender = &mut self.senders[self.leader];
         if self.on_node.is_some() {
             let Ok(providers) = logged_providers(&sender.disk);
@@ -320,6 +334,7 @@ impl Run {
         for (at, sequence) in sequences.clone().enumerate() {
             let is_bare = sending.envelopes.get(at).is_none_or(|envelope| envelope.log.is_none());
             let is_leftover = self.on_node.is_none()
+                && index != CARRIER
                 && (sequence <= sender.last_leftover || index != self.leader);
             if let Some(number) = sender.disk.number(sequence).filter(|_| is_bare && is_leftover) {
                 let reader = Reader::of(&sending.group).unwrap();
@@ -377,17 +392,13 @@ impl Run {
             for (old, new) in &moved {
                 let Some(message) = sender.disk.copies.get(old).cloned() else { continue };
                 let body = sender.disk.bodies[old].clone();
-                let StoredMessage { subject, through, .. } = message;
+                let StoredMessage { subject, through, origin, .. } = message;
                 let groups = [queue.clone()].into();
                 sender.disk.settle(&queue, *old, &Settled::Handled);
-                sender.disk.keep(CopiedMessage {
-                    sequence: *new,
-                    subject,
-                    body,
-                    taken,
-                    through,
-                    groups,
-                });
+                let copy = CopiedMessage { sequence: *new, subject, body, taken, through, groups };
+                sender
+                    .disk
+                    .keep_carried(copy, origin.map(|origin| Origin { is_retried: true, ..origin }));
             }
             sender.outbox.unparked(&queue, &moved, true);
         }
@@ -406,6 +417,9 @@ impl Run {
                 self.messages[number].fates[reader as usize].was_dropped = true;
             }
 
+            sender.prepare_settling(&Vec::from_iter(
+                parked.iter().map(|it| (queue.clone(), *it, Settled::Handled)),
+            ));
             parked.iter().for_each(|it| sender.disk.settle(&queue, *it, &Settled::Handled));
             sender.outbox.dropped(&queue, &parked, true);
             sender
@@ -423,7 +437,8 @@ impl Run {
         let view = View {
             me: self.senders[index].id,
             declared: &self.declared,
-            is_connected: self.receiver.is_connected,
+            is_connected: self.receiver.is_connected || index == CARRIER,
+            is_on_ship: self.air_gap.is_some() && index != CARRIER,
             older: self.older,
         };
         let cx = LogContext {
@@ -476,7 +491,7 @@ impl Run {
                 Action::Assign { group, node } => {
                     sender.disk.groups.entry(group).or_default().node = Some(node);
                 }
-                Action::Save(row) => panic!("no message crosses an air gap: {row:?}"),
+                Action::Save(row) => sender.disk.save(row),
             }
         }
     }

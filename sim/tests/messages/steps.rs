@@ -1,6 +1,7 @@
 //! The schedule of a run: sales, faults, restores and an operator's commands.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -10,6 +11,7 @@ use wattle_contracts::message::{Group, Published};
 use wattle_mesh_core::outbox::{MessageOrigin, Order, Outbox, OutboxWriter, PublishedFrom, Replay};
 
 use crate::Run;
+use crate::air_gap::CARRIER;
 use crate::app::{Reader, SUBJECTS, Takes};
 use crate::messages::{Fate, Message};
 use crate::network::OlderNode;
@@ -47,6 +49,7 @@ enum Step {
     Dismiss,
     Upgrade,
     AddOlderNode,
+    Carry,
 }
 
 /// Each step with its weight, and the share of the runs that have it. Faults that are always together can hide each other.
@@ -83,6 +86,7 @@ impl Run {
     pub(crate) fn take_steps(&mut self) {
         let mut steps = WEIGHTS.to_vec();
         steps.retain(|(.., share)| self.rng.random_bool(*share));
+        steps.extend(self.air_gap.is_some().then_some((Step::Carry, 25, 1.0)));
         for _ in 0..STEPS {
             let (step, ..) =
                 *steps.choose_weighted(&mut self.rng, |(_, weight, _)| *weight).unwrap();
@@ -120,7 +124,7 @@ impl Run {
             Step::RestartTill => self.shop.writers[sender] = OutboxWriter::new(self.rng.random()),
             Step::Wait => self.pass(20, Duration::from_secs(1)),
             Step::Partition => {
-                self.receiver.is_connected ^= true;
+                self.receiver.is_connected ^= self.air_gap.as_ref().is_none_or(|gap| gap.has_line);
                 self.review();
             }
             Step::RestartSender => self.restart_sender(sender),
@@ -135,7 +139,7 @@ impl Run {
             Step::BackUp => {
                 self.shop.database.back_up();
                 self.on_node.iter_mut().for_each(|node| node.back_up(&self.senders[0].disk));
-                self.receiver.back_up();
+                self.receiver.back_up(&self.senders[CARRIER].disk);
             }
             Step::RestoreReceiver if reader == Reader::Warehouse => self.restore_receiver(reader),
             Step::RestoreReceiver => self.restore_receiver(Reader::Office),
@@ -147,19 +151,26 @@ impl Run {
             }
             Step::Rename => self.rename(),
             Step::AddWarehouse => self.add_warehouse(),
-            Step::Retry => self.retry(reader),
+            Step::Retry => {
+                let nodes = self.operated();
+                self.retry(reader, nodes);
+            }
             Step::DropParked => self.drop(reader, false),
             Step::DropAll => self.drop(reader, true),
             Step::Move => self.hand_over(),
             Step::Replay => self.replay(reader),
             Step::Dismiss => self.dismiss(reader),
+            Step::Carry => {
+                let legs = self.rng.random_range(1..=5);
+                self.carry(legs);
+            }
             Step::Upgrade => self.set_older(None),
             Step::AddOlderNode => self.set_older(self.older.or(Some(OlderNode::Bystander))),
         }
     }
 
     /// Publishes messages in one transaction. Each handler fails up to `failures` times.
-    pub(crate) fn sell(&mut self, count: std::ops::Range<usize>, failures: u32, commits: bool) {
+    pub(crate) fn sell(&mut self, count: Range<usize>, failures: u32, commits: bool) {
         let [till, sales]: [ComponentId; 2] =
             ["chain/till", "chain/sales"].map(|id| id.parse().unwrap());
         let desired = &self.declared.desired;
@@ -299,22 +310,31 @@ impl Run {
         self.review();
     }
 
-    pub(crate) fn retry(&mut self, reader: Reader) {
+    /// The senders that an operator's command reaches: those on one side of an air gap.
+    fn operated(&mut self) -> Range<usize> {
+        let is_at_office = self.air_gap.is_some() && self.rng.random_bool(0.7);
+        if is_at_office { CARRIER..CARRIER + 1 } else { 0..CARRIER }
+    }
+
+    pub(crate) fn retry(&mut self, reader: Reader, nodes: Range<usize>) {
         for group in groups(reader) {
-            (0..2).for_each(|sender| self.retry_parked(sender, &group));
+            nodes.clone().for_each(|sender| self.retry_parked(sender, &group));
         }
     }
 
     fn drop(&mut self, reader: Reader, drops_waiting: bool) {
         let group = groups(reader).choose(&mut self.rng).unwrap().clone();
-        self.note(format!("dropping for {group}"));
+        let nodes = self.operated();
+        self.note(format!("dropping for {group} on {nodes:?}"));
         if drops_waiting {
             self.end_wait(reader);
             self.fates(reader).for_each(|fate| fate.may_be_dropped = true);
-            self.order(&Order::Drop(group.clone()));
+            if nodes.contains(&self.leader) {
+                self.order(&Order::Drop(group.clone()));
+            }
         }
         self.fates(reader).for_each(|fate| fate.may_be_dropped |= fate.was_parked);
-        (0..2).for_each(|sender| self.drop_messages(sender, &group, drops_waiting));
+        nodes.for_each(|sender| self.drop_messages(sender, &group, drops_waiting));
         self.order(&Order::Record);
     }
 
@@ -358,7 +378,7 @@ impl Run {
     }
 
     /// Gives an order, and waits for its result. An order that takes too long ends with its log.
-    fn order(&mut self, order: &Order) {
+    pub(crate) fn order(&mut self, order: &Order) {
         let ticket = self.tell_outbox(|outbox| outbox.order(order));
         for _ in 0..PATIENCE {
             if self.senders[self.leader].outbox.order_result(ticket).is_some() {
