@@ -150,7 +150,8 @@ impl Dismiss {
         let results = Results::of(&group, LogOrder::Dismiss, &scope, &node, done).await?;
         ensure!(
             results.total.count > 0,
-            "these nodes report no gap of `{group}`: see `wattle message outbox`"
+            "these nodes report no gap of `{group}`: see `wattle message outbox`. Dismiss that of an \
+             offline site on a node of that site"
         );
         Ok(())
     }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::backlog::{END_DELAY, period};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::outbox::{GroupStatus, IntakeProblem};
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
@@ -23,6 +24,8 @@ const MAX_HANDLING_WAIT: Duration = Duration::from_secs(20);
 const MAX_HANDLING_PAUSE: Duration = Duration::from_secs(3);
 /// Interval at which the handlers' progress is checked.
 const HANDLING_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval at which a node checks whether it has announced its gaps.
+const ANNOUNCEMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of warnings about one section.
 const MAX_WARNINGS: usize = 20;
 
@@ -41,6 +44,21 @@ impl MessageCargo {
     fn messenger(&self) -> Result<&Messenger, CallError> {
         let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
         self.state.messenger().ok_or_else(starting)
+    }
+
+    /// Whether this node's announced backlog has exactly the gaps that its logs report.
+    fn has_announced_gaps(&self) -> Result<bool, CallError> {
+        let queues = self.messenger()?.status();
+        let view = self.state.view()?;
+        let Some(own) = view.node(self.state.id()) else { return Ok(true) };
+
+        let with_gaps = queues.iter().filter(|queue| !queue.lost.is_empty());
+        let mut apps = with_gaps.clone().map(|queue| &queue.group.app).chain(own.backlog.keys());
+        Ok(apps.all(|app| {
+            let of_app = with_gaps.clone().filter(|queue| queue.group.app == *app);
+            period(of_app.flat_map(|queue| &queue.lost))
+                == own.backlog.get(app).and_then(|held| held.lost)
+        }))
     }
 }
 
@@ -158,6 +176,15 @@ impl Cargo for MessageCargo {
     }
 
     fn confirm<'a>(&'a self, turn: &'a Turn) -> Work<'a, ()> {
-        Box::pin(async move { self.messenger()?.confirm(&turn.known.theirs).await.map_err(failed) })
+        Box::pin(async move {
+            self.messenger()?.confirm(&turn.known.theirs).await.map_err(failed)?;
+
+            // The office learns of a gap, or of its dismissal, from the answer. The next one may be a month away.
+            let until = Instant::now() + END_DELAY;
+            while turn.route.is_at_site && !self.has_announced_gaps()? && Instant::now() < until {
+                sleep(ANNOUNCEMENT_CHECK_INTERVAL).await;
+            }
+            Ok(())
+        })
     }
 }

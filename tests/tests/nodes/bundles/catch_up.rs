@@ -240,3 +240,31 @@ async fn a_ship_catches_up_with_a_connected_shop_and_with_another_ship() {
     gap.ship.verb(["store", "restore", file, "chain/shop", "--replace"]).await.ok();
     tour_until_booked().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_answer_tells_the_office_of_a_gap_and_of_its_dismissal() {
+    let brief = "outbox = \"shop\"\nretain = \"1s\"";
+    let gap = ship_and_office(ManifestText::new(MANIFEST).with("outbox = \"shop\"", brief)).await;
+    let file = gap.mesh.folder().join("books.backup");
+    let file = file.to_str().unwrap();
+    gap.office.verb(["store", "backup", "chain/books", file]).await.ok();
+    sell_at(&gap, "chain/till", "1").await;
+    carry_until(&gap, "1").await;
+    for table in ["wattle_outbox", "wattle_outbox_retained"] {
+        becomes(&gap.ship, "chain/shop", &format!("SELECT count(*) FROM {table}"), "0").await;
+    }
+    gap.office.verb(["store", "restore", file, "chain/books", "--replace"]).await.ok();
+    becomes(&gap.office, "chain/books", "SELECT count(*) FROM booked", "0").await;
+
+    let one_trip_shows = async |has_gap: bool| {
+        gap.trip().await;
+        eventually(&format!("the office shows a gap: {has_gap}"), PATIENCE, async || {
+            let status = gap.office.verb(["status", "chain"]).await.ok();
+            holds(status.contains("has lost messages") == has_gap, status.clone())
+        })
+        .await;
+    };
+    one_trip_shows(true).await;
+    gap.ship.verb(["message", "outbox", "dismiss", "chain/books"]).await.ok();
+    one_trip_shows(false).await;
+}

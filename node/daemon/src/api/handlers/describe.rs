@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{
     App, OfflineSite, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues, TimerSpec,
     ValuePlace,
 };
 use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::backlog::{self, Backlogs};
 use wattle_mesh_core::cells::listing;
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::membership::reach;
+use wattle_mesh_core::outbox::LostMessages;
 use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
 use wattle_mesh_net::{
@@ -280,20 +282,24 @@ fn describe_apps(
     AppsReply { unreported, apps, compiling, may_compile, clock_off, names: snapshot.names() }
 }
 
-/// Whether the summary of `cell` lists what its live nodes run, and what fails on them.
+/// Whether the summary of `cell` lists what its live nodes run, what fails on them, and the gaps in their messages.
 fn is_summarised(mesh: &Mesh, view: &View, cell: &CellName) -> bool {
     let records = mesh.records();
     let record = records.get(&RecordKey::Cell(cell.clone()));
     let Some(RecordBody::Cell(summary)) = record.map(|record| &record.body) else { return false };
     view.alive().filter(|node| node.cell == *cell).all(|node| {
         let listed = summary.members.iter().find(|member| member.node == node.id);
-        listed.filter(|member| !listing::has_left(member)).map(listing::runs).is_some_and(
-            |listed| {
-                listed.components == node.runs.components
-                    && listed.failing.is_empty() == node.runs.failing.is_empty()
-            },
-        )
+        listed.filter(|member| !listing::has_left(member)).is_some_and(|member| {
+            let runs = listing::runs(member);
+            runs.components == node.runs.components
+                && runs.failing.is_empty() == node.runs.failing.is_empty()
+                && gaps(&backlog::take(&mut member.labels.clone())).eq(gaps(&node.backlog))
+        })
     })
+}
+
+fn gaps(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, LostMessages)> {
+    backlogs.iter().filter_map(|(app, backlog)| Some((app, backlog.lost?)))
 }
 
 /// The other nodes that should run a component, but don't, and report no failure.
