@@ -3,6 +3,7 @@
 //! The leader adds the new node and hands over to it, and that node removes a surplus replica. No record is written, and each
 //! step leaves a working group, so an interrupted move needs no recovery.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,10 +135,19 @@ impl StoreAdmin {
 
     async fn until_moved(&self, instance: &StoreInstance, to: NodeId) -> Result<()> {
         let mut until = Instant::now() + STALL_TIMEOUT;
+        let mut involved = BTreeSet::from([self.state.id()]);
         loop {
             let set = self.replica_set(instance).await.context("it is no longer declared")?;
+            involved.extend(set.members.iter().map(|one| one.node));
             match set.leader {
-                Some(leader) if leader == to && set.settled => return Ok(()),
+                Some(leader) if leader == to && set.settled => {
+                    // A removed replica is no longer announced while it still deletes its data.
+                    let mut former = Vec::from_iter(involved.iter().copied());
+                    former.retain(|node| set.members.iter().all(|one| one.node != *node));
+                    if self.ask_replicas(instance, &former).await.values().all(Option::is_none) {
+                        return Ok(());
+                    }
+                }
                 // Only this node knew of the move.
                 Some(leader) if leader != to && leader != self.state.id() => {
                     bail!("node {} has become its leader; try again", self.state.node_name(leader));

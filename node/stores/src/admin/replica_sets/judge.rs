@@ -91,7 +91,9 @@ impl Judge<'_> {
         let members: Vec<Member> = listed.iter().map(|one| one.member).collect();
         let known: Vec<_> = members.iter().filter_map(|one| self.view.node(one.node)).collect();
         let is_placed = self.group.candidates(&known).is_settled(&members, self.is_gone);
-        finish(set, is_placed)
+        // A replica that has not heard of its removal still reports that it follows.
+        let has_strays = all().any(|(node, _)| members.iter().all(|one| one.node != node));
+        finish(set, is_placed && !has_strays)
     }
 
     /// A node that was not `asked` is taken at its announcement.
