@@ -43,6 +43,8 @@ pub enum Reason<'a> {
     InboxBehind,
     /// A subscriber does not have the inbox that the sender expects. The detail is the name of its own, if it has one.
     OtherInbox,
+    /// A node refuses a delivery because the group does not take its subject. The group precedes it, and the subject follows.
+    NotSubscribed,
     /// A store fails because its data is damaged.
     Damaged,
     /// A write is refused, or has failed, because the node's disk is full. The operating system's own error, at the end of
@@ -107,6 +109,7 @@ impl fmt::Display for Reason<'_> {
             Self::Late => f.write_str("the deadline of the message has passed"),
             Self::InboxBehind => f.write_str("the inbox lacks earlier messages: "),
             Self::OtherInbox => f.write_str("the subscriber has another inbox: "),
+            Self::NotSubscribed => f.write_str(" is not known here to subscribe to "),
             Self::Damaged => f.write_str("damaged: "),
             Self::DiskFull => f.write_str("the node's disk is nearly full: "),
             Self::BackendFull => f.write_str("no room: "),
@@ -146,7 +149,7 @@ impl Reason<'_> {
             | Self::NotLeading
             | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
-            Self::Migrated => text.contains(&fixed),
+            Self::Migrated | Self::NotSubscribed => text.contains(&fixed),
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),
             Self::DiskFull => {
                 text.starts_with(&fixed) || NO_SPACE.iter().any(|end| text.ends_with(end))

@@ -63,7 +63,8 @@ impl BacklogAnnouncer {
 
     fn handle_backlogs(&mut self, now: Time, backlogs: Backlogs) -> Option<&Backlogs> {
         let waited = self.at.map_or(Duration::MAX, |at| now.since(at));
-        let is_urgent = !kinds(&backlogs).eq(kinds(&self.announced));
+        let is_urgent = !kinds(&backlogs).eq(kinds(&self.announced))
+            || !has_same_gaps(&backlogs, &self.announced);
         if backlogs == self.announced
             || waited < if is_urgent { MIN_INTERVAL } else { self.interval }
         {
@@ -79,12 +80,19 @@ impl BacklogAnnouncer {
     }
 }
 
-/// The apps with a backlog, each with whether messages wait, are parked, and are lost.
-fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, [bool; 3])> {
-    backlogs.iter().map(|(app, it)| (app, [it.waiting > 0, it.parked > 0, it.lost.is_some()]))
+/// The apps with a backlog, each with whether messages wait, and are parked.
+fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, [bool; 2])> {
+    backlogs.iter().map(|(app, it)| (app, [it.waiting > 0, it.parked > 0]))
 }
 
-fn count(groups: &[GroupStatus]) -> Backlogs {
+/// Whether two backlogs report the same gaps.
+pub fn has_same_gaps(one: &Backlogs, other: &Backlogs) -> bool {
+    let gaps = |all: &Backlogs, app| all.get(app).and_then(|backlog| backlog.lost);
+    one.keys().chain(other.keys()).all(|app| gaps(one, app) == gaps(other, app))
+}
+
+/// The backlog of an outbox with this status.
+pub fn count(groups: &[GroupStatus]) -> Backlogs {
     let mut backlogs = Backlogs::new();
     for group in groups {
         let waiting =

@@ -75,7 +75,7 @@ pub use self::call::{
 };
 pub use self::carried::{
     Batch, BatchError, CarriedMessage, Draft, Gap, Intake, IntakeProblem, OnBehalf, Origin,
-    PackRequest, Packing, Pass, Stream, StreamRow,
+    PackRequest, Packing, Pass, Stream, StreamRow, Withheld,
 };
 use self::carried::{Carried, QueueKey, Unhandled};
 use self::copies::Copies;
@@ -91,8 +91,8 @@ pub use self::log::{
     Accepted, Bodies, BodyQuery, CopiedMessage, Inquiry, LogContext, LogEntries, LogId, LogName,
     LogOutput, LogSession, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply, NodeTask,
     NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements, Ticket,
-    create_log_tables, has_row, log_stores, logged_providers, outcome_query, read_outcome,
-    relayed_log_holdings,
+    create_log_tables, fit_log_holdings, has_row, log_stores, logged_providers, outcome_query,
+    read_outcome, relayed_log_holdings, unanswered_groups,
 };
 pub use self::outbox_call::{
     OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,
@@ -277,7 +277,7 @@ impl Outbox {
         let recipients = groups.iter().map(|(group, _)| group.clone()).collect();
         let account = match origin.filter(|_| !groups.is_empty()) {
             Some(origin) => {
-                self.carried.origins.insert(sequence, origin);
+                self.carried.add_origin(sequence, origin);
                 self.space.carried_account(through.as_ref())
             }
             None => self.space.account(through.as_ref()),
@@ -536,7 +536,7 @@ impl Outbox {
         let is_last = held.queues == 0;
         if is_last {
             self.messages.remove(sequence);
-            self.carried.origins.remove(sequence);
+            self.carried.remove_origin(sequence);
             self.copies.release(sequence, true);
         }
         self.unlink(sequence, group, is_last);

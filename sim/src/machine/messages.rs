@@ -90,14 +90,14 @@ impl Routes for ReachNow<'_> {
             machine.node.cell_plan().is_leaf,
         )
     }
+}
 
+impl Reach for ReachNow<'_> {
     fn all_read_envelopes(&self) -> bool {
         let mut all = self.0.node.everybody();
         all.all(|node| !(RELEASE_0_3..RELEASE_0_4).contains(&self.0.reads_of(node)))
     }
-}
 
-impl Reach for ReachNow<'_> {
     fn reads_envelopes(&self, node: NodeId) -> bool {
         self.0.reads().min(self.0.reads_of(node)) >= RELEASE_0_4
     }

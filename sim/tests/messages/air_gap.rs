@@ -11,10 +11,11 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_mesh_core::outbox::{
     Batch, CarriedMessage, CopiedMessage, Inquiry, Intake, Order, PackRequest, Routes as _,
-    SendOutcome, Sending,
+    SendOutcome, Sending, unanswered_groups,
 };
 use wattle_sim::rng::Seeded;
 
+use crate::app::{Reader, Takes};
 use crate::network::{RECEIVER, Stage};
 use crate::{Mutant, Run};
 
@@ -189,4 +190,28 @@ impl Run {
         }
         self.order(&Order::Record);
     }
+}
+
+#[test]
+fn only_an_inbox_that_should_have_messages_is_missed_among_the_answers() {
+    let mut run = Run::across_air_gap(0, None);
+    run.fault_rate = 0.0;
+    run.older = None;
+    run.plan.takes = [Takes::All; 3];
+    run.plan.takes[Reader::Warehouse as usize] = Takes::Removed;
+    run.declared = run.plan.declare();
+    run.open_log();
+    run.sell(1..2, 0, true);
+    for _ in 0..4 {
+        run.pass(30, Duration::from_millis(100));
+        run.carry(4);
+    }
+
+    let questions = run.stick().at_office.clone();
+    let answers = run.stick().at_ship.clone();
+    let books = run.plan.group(Reader::Office);
+    run.with_context(CARRIER, |_, _, view, _| {
+        assert_eq!(unanswered_groups(&questions, &answers, view), [].into());
+        assert_eq!(unanswered_groups(&questions, &[], view), [books].into());
+    });
 }

@@ -50,13 +50,15 @@ const START: UnixMillis = UnixMillis(1_800_000_000_000);
 const ON_NODE: Range<u64> = 3000..5000;
 
 /// Seeds that have found a fault.
-const REGRESSIONS: [u64; 41] = [
+const REGRESSIONS: [u64; 42] = [
     175, 286, 287, 338, 404, 456, 482, 614, 716, 799, 881, 892, 917, 975, 1050, 1228, 1595, 1717,
     1736, 1953, 2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3359, 3398, 3915, 4068, 4198, 4258,
-    4377, 4823, 5656, 5783, 6238, 6748, 7351,
+    4377, 4823, 5656, 5783, 6238, 6748, 7291, 7351,
 ];
-const AIR_GAP_REGRESSIONS: [u64; 12] =
-    [31, 48, 56, 173, 184, 280, 387, 3016, 3045, 3079, 3216, 3299];
+const AIR_GAP_REGRESSIONS: [u64; 18] = [
+    31, 48, 56, 173, 184, 280, 387, 1001, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419, 3559,
+    4833,
+];
 
 /// A fault in the driver, which an oracle must catch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -83,6 +83,10 @@ impl Reach for View<'_> {
         })
     }
 
+    fn all_read_envelopes(&self) -> bool {
+        self.older.is_none()
+    }
+
     fn reads_envelopes(&self, _: NodeId) -> bool {
         matches!(self.older, None | Some(OlderNode::Bystander))
     }
@@ -99,10 +103,6 @@ impl Routes for View<'_> {
         subject: &Subject,
     ) -> Result<BTreeSet<Group>, SitePublishError> {
         Ok(self.declared.subscriptions.recipients(&from.origin, subject).into_iter().collect())
-    }
-
-    fn all_read_envelopes(&self) -> bool {
-        self.older.is_none()
     }
 }
 

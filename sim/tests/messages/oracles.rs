@@ -275,8 +275,9 @@ impl Run {
             && message.has_met_older
             && (reader.inbox().is_none() || message.lacks_row)
             && (fate.was_parked || fate.was_resubscribed);
-        // If the line returns before the stick, a node without an inbox acknowledges what it has parked. It stays listed there.
+        // If the line returns before the stick, a node of 0.3 acknowledges what it has parked. It stays listed there.
         let is_parked_across_gap = fate.was_parked
+            && message.has_met_older
             && (reader.inbox().is_none() || message.lacks_row)
             && self.is_queued_on(CARRIER, number, reader);
         fate.is_open()

@@ -12,14 +12,17 @@
 //! Bounds: [`MAX_STREAMS`] streams, each with the limits of its providers.
 
 mod batch;
+mod confirming;
 mod gap;
 mod given_up;
 mod packing;
 mod position;
 mod taking;
+mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, NodeId};
@@ -28,12 +31,14 @@ use wattle_contracts::record::Retries;
 use wattle_contracts::wire;
 
 pub use self::batch::{Batch, BatchError, CarriedMessage, Pass};
+pub(super) use self::confirming::is_parked_across_gap;
 pub use self::gap::Gap;
 use self::given_up::GivenUp;
 pub(super) use self::given_up::Unhandled;
 pub use self::packing::{Draft, PackRequest, Packing};
-pub(super) use self::position::is_parked_across_gap;
 pub use self::taking::{Intake, IntakeProblem};
+use self::withheld::Runs;
+pub use self::withheld::Withheld;
 use super::{Action, Epoch, Outbox, OutboxTime, Reach, SequenceMap, Settled};
 use crate::time::Time;
 
@@ -93,6 +98,8 @@ pub(super) struct QueueKey {
 pub(super) struct Carried {
     /// By this node's sequence.
     pub(super) origins: SequenceMap<Origin>,
+    /// The ids of those that were retried, each with this node's sequence.
+    retried: BTreeSet<(MessageId, u64)>,
     /// The queues whose subscribers are behind a gap.
     pub(super) gaps: BTreeMap<QueueKey, Gap>,
     /// Those queues, until they have drained, and the queues of carried streams.
@@ -128,6 +135,9 @@ struct Custody {
     node: Option<NodeId>,
     /// The sender's [`Crossing::dropped`].
     dropped: Option<u64>,
+    /// The lower sequences that it has not taken, because the sender has [`withheld`] them.
+    #[serde(skip)]
+    holes: Runs,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -136,6 +146,8 @@ enum Row {
     Custody(Stream, Custody),
     /// A node of 0.3 skips it.
     GivenUp(Stream, GivenUp),
+    /// A node that can still return to 0.3 keeps no holes.
+    CustodyWithHoles(Stream, Custody, Runs),
 }
 
 impl fmt::Display for Stream {
@@ -174,6 +186,31 @@ fn is_covered(highest: impl IntoIterator<Item = u64>, sequence: u64) -> bool {
 }
 
 impl Carried {
+    /// Records that this node's message `own` came in a bundle.
+    pub(super) fn add_origin(&mut self, own: u64, origin: Origin) {
+        self.origins.insert(own, origin);
+        self.retried.extend(origin.is_retried.then_some((origin.id, own)));
+    }
+
+    pub(super) fn remove_origin(&mut self, own: u64) {
+        if let Some(origin) = self.origins.remove(own) {
+            self.retried.remove(&(origin.id, own));
+        }
+    }
+
+    /// The sequences in `range` that the retried messages of a queue's publisher had, for any group.
+    fn retried_in(
+        &self,
+        key: &QueueKey,
+        range: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = u64> {
+        let retried = key.origin.map(|publisher| {
+            let id = |sequence: &u64| MessageId { publisher, sequence: *sequence };
+            self.retried.range((id(range.start()), 0)..=(id(range.end()), u64::MAX))
+        });
+        retried.into_iter().flatten().map(|(id, _)| id.sequence)
+    }
+
     /// The queue in which `group` has the message `sequence`.
     pub(super) fn key(&self, group: &Group, sequence: u64) -> QueueKey {
         let origin = self.origins.get(sequence).filter(|origin| !origin.is_retried);
@@ -267,6 +304,9 @@ impl Outbox {
         for row in values.into_iter().filter_map(|value| wire::decode(value.as_ref()).ok()) {
             match row {
                 Row::Custody(stream, custody) => _ = self.carried.custody.insert(stream, custody),
+                Row::CustodyWithHoles(stream, custody, holes) => {
+                    self.carried.custody.insert(stream, Custody { holes, ..custody });
+                }
                 Row::GivenUp(stream, all) => _ = self.carried.given_up.insert(stream, all),
                 Row::Crossing(key, crossing) => {
                     let queue = self.queues.entry(key.clone()).or_default();
@@ -365,13 +405,14 @@ impl Outbox {
                 }
             }
         }
-        self.due.extend(queue.wake_at(now, config).map(|at| (at, key)));
+        self.due.extend(queue.wake_at(now, config).map(|at| (at, key.clone())));
 
         for action in actions.iter_mut().skip(first_action) {
             if let Action::Deliver(sending) = action
                 && !sending.envelopes.is_empty()
             {
                 self.spare_unhandled(sending);
+                self.spare_carried(&key, sending);
                 let from_logs = self.log_envelopes(sending);
                 sending
                     .envelopes

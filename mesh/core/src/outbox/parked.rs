@@ -33,7 +33,7 @@ impl Outbox {
             self.copies.hold(self.next, self.copies.id_of(old));
             self.relink(old, self.next, time);
             if let Some(origin) = self.carried.origins.get(old).copied() {
-                self.carried.origins.insert(self.next, Origin { is_retried: true, ..origin });
+                self.carried.add_origin(self.next, Origin { is_retried: true, ..origin });
             }
             moved.push((old, self.accept(time, account, &subject, body, [group.clone()].into())));
         }

@@ -16,7 +16,7 @@ use wattle_contracts::wire::reasons::Reason;
 use self::held::Parked;
 use super::inbox::MAX_AHEAD;
 use super::{
-    Action, Config, Refused, SendOutcome, Sending, SequenceMap, Settled, StoredGroup, backoff, cost,
+    Action, Config, SendOutcome, Sending, SequenceMap, Settled, StoredGroup, backoff, cost,
 };
 use crate::time::Time;
 
@@ -257,11 +257,7 @@ impl Queue {
             }
             DeliveryStop::Busy(why) => {
                 // No log takes a message from a bundle out of this queue, so refused ones must not use up its window.
-                let refusal = || Refused::UnknownSubscription {
-                    group: sending.group.clone(),
-                    subject: sending.subject.clone(),
-                };
-                if sending.on_behalf.is_some() && why == refusal().to_string() {
+                if sending.on_behalf.is_some() && Reason::NotSubscribed.matches(&why) {
                     self.clear_doubt(&sending.subject);
                 }
                 (why, backoff(failures, config.first_retry, config.last_retry, random))

@@ -24,6 +24,10 @@ pub trait Reach {
     fn reads_envelopes(&self, _node: NodeId) -> bool {
         false
     }
+    /// Whether that holds for all known nodes.
+    fn all_read_envelopes(&self) -> bool {
+        false
+    }
     /// The settings of a group's subscriptions.
     fn retries(&self, _: &Group) -> Retries {
         Retries::default()

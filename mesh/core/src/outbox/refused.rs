@@ -3,6 +3,7 @@
 use wattle_contracts::call::CallHeader;
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group};
+use wattle_contracts::wire::reasons::Reason;
 
 use super::{MessageRouter, SendOutcome};
 
@@ -35,7 +36,7 @@ pub enum Refused {
         group: Group,
     },
     /// The group has not asked for these messages, or that is still on its way.
-    #[error("`{group}` is not known here to subscribe to `{subject}`")]
+    #[error("`{group}`{}`{subject}`", Reason::NotSubscribed)]
     UnknownSubscription {
         /// The receiving group.
         group: Group,

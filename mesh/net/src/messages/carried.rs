@@ -12,7 +12,7 @@ use wattle_contracts::message::{Group, Stamp};
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::{
     Action, Batch, BatchError, CarriedMessage, Inquiry, Intake, IntakeProblem, Order, PackRequest,
-    Packing, Refused, Routes as _, SendOutcome, Settled, relayed_log_holdings,
+    Packing, Reach as _, Refused, SendOutcome, Settled, relayed_log_holdings, unanswered_groups,
 };
 
 use super::changes::DROP_BATCH;
@@ -107,6 +107,11 @@ impl Messenger {
         answers
     }
 
+    /// See [`unanswered_groups`].
+    pub fn unanswered_groups(&self, theirs: &[Holding], ours: &[Holding]) -> BTreeSet<Group> {
+        unanswered_groups(theirs, ours, &self.reach())
+    }
+
     /// See [`Outbox::relayed_sites`](wattle_mesh_core::outbox::Outbox::relayed_sites).
     pub fn relayed_sites(&self, site: &CellName) -> BTreeSet<CellName> {
         let reach = self.reach();
@@ -173,11 +178,13 @@ impl Messenger {
 
     /// Checks a frame that came on the route of `site`, and queues its new messages. They are on disk when this returns.
     pub async fn take(&self, site: &CellName, frame: &[u8]) -> Result<TakenMessages, CarryError> {
-        let batch = Batch::read(frame)?;
+        let mut batch = Batch::read(frame)?;
         batch.check(&self.inner.mesh.rights())?;
         let taken = self.time();
         let intake = {
             let reach = self.reach();
+            // The sender may not know of this node's trial, during which it writes only what 0.3 reads.
+            batch.withheld.take_if(|_| !reach.reads_envelopes(self.me()));
             self.outbox().0.take(taken, site, batch, reach.router())
         };
         let Intake { stream, messages, row, problems } = match intake {

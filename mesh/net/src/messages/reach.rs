@@ -90,7 +90,9 @@ impl Routes for ReachNow {
     ) -> Result<BTreeSet<Group>, SitePublishError> {
         self.router().checked_recipients(from, subject, &*self.view, self.view.is_partial)
     }
+}
 
+impl Reach for ReachNow {
     fn all_read_envelopes(&self) -> bool {
         self.view.nodes.values().all(|node| {
             // Until a node has reported its version, it seems to run the oldest release.
@@ -98,9 +100,7 @@ impl Routes for ReachNow {
             is_unknown || node.reads >= RELEASE_0_4
         })
     }
-}
 
-impl Reach for ReachNow {
     fn reads_envelopes(&self, node: NodeId) -> bool {
         let reads = |node| self.view.node(node).is_some_and(|node| node.reads >= RELEASE_0_4);
         reads(self.me) && reads(self.mesh.present(node))

@@ -6,18 +6,15 @@ use std::sync::Arc;
 use futures::future::join_all;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::seq::SliceRandom as _;
 use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::call::CallError;
 use wattle_mesh_core::bundles::{Exchange, Route};
+use wattle_mesh_core::outbox::fit_log_holdings;
 use wattle_mesh_net::{Messenger, NodeView};
 
 use super::Bundles;
 use super::protocol::{Request, internal, no_frames};
-
-/// Maximum total size of the questions and answers in an inventory, in bytes. A whole inventory must stay below 4 MiB.
-const MAX_BYTES: u64 = 1 << 20;
 
 impl Bundles {
     /// Asks the sources of messages for their questions and answers. It must follow [`Bundles::gather`], so that the inboxes have
@@ -63,7 +60,16 @@ impl Bundles {
         let holding =
             |((name, position), node)| Holding { kind: cargo.kind(), node, name, position };
         let mut all: Vec<Holding> = unique.into_iter().map(holding).collect();
-        if !fit(&mut all, max_size.map_or(MAX_BYTES, |size| MAX_BYTES.min(size / 4))) {
+        let silent =
+            self.state.messenger().map(|it| it.unanswered_groups(&turn.known.theirs, &all));
+        warnings.extend(silent.into_iter().flatten().map(|group| {
+            format!(
+                "the inbox of `{group}` did not respond, so this bundle does not ask for what a restore may have taken \
+                 from it: see `wattle status {}`, and pack again",
+                group.app
+            )
+        }));
+        if !fit_log_holdings(&mut all, max_size, &mut SmallRng::from_os_rng()) {
             warnings.push(
                 "some checks for restored inboxes did not fit: if that recurs, raise or omit `--max-size`".into(),
             );
@@ -95,17 +101,4 @@ impl Bundles {
         }
         Ok(all)
     }
-}
-
-/// Keeps the holdings that fit into `room`, and returns whether all do. They are chosen at random, so that each gets its turn.
-fn fit(all: &mut Vec<Holding>, mut room: u64) -> bool {
-    let count = all.len();
-    all.shuffle(&mut SmallRng::from_os_rng());
-    all.retain(|one| {
-        let size = size_of::<Holding>() + one.name.len() + one.position.len();
-        let left = room.checked_sub(size as u64);
-        room = left.unwrap_or(room);
-        left.is_some()
-    });
-    all.len() == count
 }

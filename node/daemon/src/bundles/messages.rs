@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::backlog::{END_DELAY, period};
+use wattle_mesh_core::backlog::{END_DELAY, count, has_same_gaps};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::outbox::{GroupStatus, IntakeProblem};
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
@@ -48,17 +48,9 @@ impl MessageCargo {
 
     /// Whether this node's announced backlog has exactly the gaps that its logs report.
     fn has_announced_gaps(&self) -> Result<bool, CallError> {
-        let queues = self.messenger()?.status();
+        let backlog = count(&self.messenger()?.status());
         let view = self.state.view()?;
-        let Some(own) = view.node(self.state.id()) else { return Ok(true) };
-
-        let with_gaps = queues.iter().filter(|queue| !queue.lost.is_empty());
-        let mut apps = with_gaps.clone().map(|queue| &queue.group.app).chain(own.backlog.keys());
-        Ok(apps.all(|app| {
-            let of_app = with_gaps.clone().filter(|queue| queue.group.app == *app);
-            period(of_app.flat_map(|queue| &queue.lost))
-                == own.backlog.get(app).and_then(|held| held.lost)
-        }))
+        Ok(view.node(self.state.id()).is_none_or(|own| has_same_gaps(&own.backlog, &backlog)))
     }
 }
 

@@ -144,7 +144,8 @@ impl StoreAdmin {
                     // A removed replica is no longer announced while it still deletes its data.
                     let mut former = Vec::from_iter(involved.iter().copied());
                     former.retain(|node| set.members.iter().all(|one| one.node != *node));
-                    if self.ask_replicas(instance, &former).await.values().all(Option::is_none) {
+                    let reports = self.ask_replicas(instance, &former).await;
+                    if reports.values().all(Option::is_none) || Instant::now() >= until {
                         return Ok(());
                     }
                 }

@@ -8,7 +8,7 @@ use wattle_contracts::key::{Purpose, Signature, SigningKey};
 use wattle_contracts::message::{Delivery, Group, MAX_BODY, Stamp};
 use wattle_contracts::wire::{self, WireError};
 
-use super::Stream;
+use super::{Stream, Withheld};
 use crate::outbox::PublishedThrough;
 use crate::rights::Rights;
 
@@ -32,6 +32,9 @@ pub struct Batch {
     pub node: Option<NodeId>,
     /// The messages, in order. Without any, the frame states that no message up to `dropped` will come.
     pub messages: Vec<CarriedMessage>,
+    /// The messages that the signer passes over. It follows the released fields, and a node of 0.3 refuses a frame with it.
+    #[serde(skip)]
+    pub withheld: Option<Withheld>,
 }
 
 /// A message in a bundle.
@@ -101,14 +104,17 @@ impl Pass {
 impl Batch {
     /// Signs it with the key of its signer, and returns the frame.
     pub fn sign(&self, key: &SigningKey) -> Result<Vec<u8>, WireError> {
-        let body = wire::encode(self)?;
+        let mut body = wire::encode(self)?;
+        if let Some(withheld) = &self.withheld {
+            body.extend(wire::encode(withheld)?);
+        }
         Ok([&key.sign(Purpose::CarriedMessages, &body).0[..], &body].concat())
     }
 
     /// Decodes a frame, and checks its signatures. [`Batch::check`] checks the signers.
     pub fn read(frame: &[u8]) -> Result<Self, BatchError> {
         let (signature, body) = frame.split_first_chunk().ok_or(BatchError::Malformed)?;
-        let batch: Self = wire::decode_large(body).map_err(|_| BatchError::Malformed)?;
+        let batch = Self::decode(body).map_err(|_| BatchError::Malformed)?;
         let Self { signer, stream, pass, messages, .. } = &batch;
         if !messages.iter().all(|message| fits(&message.body)) {
             return Err(BatchError::Malformed);
@@ -118,6 +124,16 @@ impl Batch {
                 && pass.is_signed(&stream.group)
                 && messages.iter().all(|message| message.sequence <= pass.last);
         if is_signed { Ok(batch) } else { Err(BatchError::Forged) }
+    }
+
+    fn decode(body: &[u8]) -> Result<Self, WireError> {
+        match wire::decode_large(body) {
+            Err(WireError::Trailing(_)) => {
+                let (batch, withheld) = wire::decode_large(body)?;
+                Ok(Self { withheld: Some(withheld), ..batch })
+            }
+            other => other,
+        }
     }
 
     /// Checks that members have signed it, and the pass is that of the stream's publisher.

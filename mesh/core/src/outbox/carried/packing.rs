@@ -10,8 +10,8 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::message::MAX_BODY;
 
 use super::batch::fits;
-use super::position::{Position, is_parked_across_gap};
-use super::{Batch, CarriedMessage, Pass, QueueKey};
+use super::position::Position;
+use super::{Batch, CarriedMessage, Pass, QueueKey, is_parked_across_gap};
 use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, Unfit, cost};
 
 /// Size in bytes, with the overhead of its messages, at which a frame ends. A size limit cuts between frames.
@@ -49,6 +49,8 @@ struct Rest {
     head: Batch,
     /// The first and the last of this node's sequences; `None` if it only reports a loss.
     bounds: Option<(u64, u64)>,
+    /// Whether the other end has holes, and so must also hear that nothing is withheld.
+    has_holes: bool,
 }
 
 /// A frame without the bodies, which are on disk.
@@ -57,6 +59,7 @@ pub struct Draft {
     key: QueueKey,
     batch: Batch,
     sequences: Vec<u64>,
+    has_holes: bool,
 }
 
 impl Draft {
@@ -94,7 +97,10 @@ impl Outbox {
             }
         }
 
-        let rests = keys.into_iter().filter_map(|key| self.rest_of(key, request)).collect();
+        // Without answers, nothing is confirmed, and this node would never learn that a hole is left.
+        let names_withheld = request.one_way.is_none() && reach.all_read_envelopes();
+        let rests =
+            keys.into_iter().filter_map(|key| self.rest_of(key, request, names_withheld)).collect();
         Packing { rests, is_one_way: request.one_way.is_some(), previous: None }
     }
 
@@ -124,7 +130,12 @@ impl Outbox {
         self.carried.drop_unconfirmed(key, settled, actions);
     }
 
-    fn rest_of(&self, key: QueueKey, request: PackRequest<'_>) -> Option<Rest> {
+    fn rest_of(
+        &self,
+        key: QueueKey,
+        request: PackRequest<'_>,
+        names_withheld: bool,
+    ) -> Option<Rest> {
         let (queue, carried) = (self.queues.get(&key)?, &self.carried);
         let stream = key.stream(request.me);
         // Its log is about to replace it by a copy, with a later sequence.
@@ -160,6 +171,8 @@ impl Outbox {
             Some(_) => custody?.pass.clone(),
             None => Pass::issue(request.key, &key.group, last),
         };
+        let has_holes = positions.iter().any(|(_, at)| !at.holes().is_empty());
+        let withheld = names_withheld.then(|| self.withheld(&key, pass.last));
         let head = Batch {
             signer: NodeId::from_bytes(request.key.public()),
             stream,
@@ -168,8 +181,9 @@ impl Outbox {
             dropped,
             node: queue.node().or(custody.and_then(|custody| custody.node)),
             messages: Vec::new(),
+            withheld,
         };
-        Some(Rest { key, head, bounds: lacking })
+        Some(Rest { key, head, bounds: lacking, has_holes })
     }
 
     /// The next frame. The driver calls it once the previous one is in the bundle, and passes the result to
@@ -183,8 +197,13 @@ impl Outbox {
             self.carried.update(&key, actions, |one| one.packed = one.packed.max(last));
         }
         loop {
-            let Rest { key, head, bounds } = packing.rests.front_mut()?;
-            let mut draft = Draft { key: key.clone(), batch: head.clone(), sequences: Vec::new() };
+            let Rest { key, head, bounds, has_holes } = packing.rests.front_mut()?;
+            let mut draft = Draft {
+                key: key.clone(),
+                batch: head.clone(),
+                sequences: Vec::new(),
+                has_holes: *has_holes,
+            };
             let Some((from, last)) = bounds else {
                 packing.rests.pop_front();
                 return Some(draft);
@@ -218,7 +237,7 @@ impl Outbox {
     pub fn finish_frame(
         &mut self,
         packing: &mut Packing,
-        Draft { key, mut batch, sequences }: Draft,
+        Draft { key, mut batch, sequences, has_holes }: Draft,
         bodies: Vec<Option<Vec<u8>>>,
         actions: &mut Vec<Action>,
     ) -> Batch {
@@ -230,6 +249,7 @@ impl Outbox {
                 true
             }
             lost => {
+                batch.withheld.iter_mut().for_each(|it| it.sequences.insert(message.sequence));
                 if let Some(((own, body), queue)) = lost.zip(self.queues.get_mut(&key)) {
                     let unfit = body.and_then(|body| Unfit::too_large(body.len(), MAX_BODY));
                     let gone = || "its body is no longer on this node's disk".into();
@@ -242,9 +262,11 @@ impl Outbox {
         if has_any && batch.messages.is_empty() {
             batch.dropped = None;
         }
-        if let Some((rest, last)) = packing.rests.front_mut().zip(batch.messages.last()) {
-            rest.head.after = Some(last.sequence);
+        if let Some(Rest { head, .. }) = packing.rests.front_mut().filter(|_| has_any) {
+            head.after = batch.messages.last().map(|last| last.sequence).or(head.after);
+            head.withheld.clone_from(&batch.withheld);
         }
+        batch.withheld.take_if(|withheld| withheld.sequences.is_empty() && !has_holes);
         batch
     }
 }

@@ -5,7 +5,7 @@ use wattle_contracts::message::{Group, MessageId, Stamp};
 use wattle_contracts::wire;
 
 use super::{
-    Batch, CarriedMessage, Custody, MAX_STREAMS, Origin, QueueKey, Row, Stream, StreamRow,
+    Batch, CarriedMessage, Custody, MAX_STREAMS, Origin, QueueKey, Row, Runs, Stream, StreamRow,
     is_covered,
 };
 use crate::outbox::{Epoch, MessageRouter, Outbox, OutboxTime, cost};
@@ -65,6 +65,15 @@ impl Custody {
         is_covered(self.taken.iter().copied(), sequence)
     }
 
+    fn row(&self, stream: &Stream) -> StreamRow {
+        let row = if self.holes.is_empty() {
+            Row::Custody(stream.clone(), self.clone())
+        } else {
+            Row::CustodyWithHoles(stream.clone(), self.clone(), self.holes.clone())
+        };
+        StreamRow { key: format!("stream {stream}"), value: wire::encode(&row).ok() }
+    }
+
     fn add(&mut self, sequence: u64) {
         self.taken.retain(|other| Epoch::of(*other) != Epoch::of(sequence));
         self.taken.insert(self.taken.partition_point(|other| *other < sequence), sequence);
@@ -83,7 +92,7 @@ impl Outbox {
         batch: Batch,
         router: MessageRouter<'_>,
     ) -> Result<Intake, IntakeProblem> {
-        let Batch { stream, pass, after, dropped, node, messages, .. } = batch;
+        let Batch { stream, pass, after, dropped, node, messages, withheld, .. } = batch;
         let (group, publisher) = (stream.group.clone(), stream.publisher);
         let known = self.carried.custody.get(&stream).cloned();
         if router.subscriptions.placement(&group).is_none() {
@@ -97,8 +106,16 @@ impl Outbox {
         let mut custody = match known {
             Some(known) if known.pass.last > pass.last => Custody { site, ..known },
             Some(known) => Custody { site, pass, node, ..known },
-            None => Custody { site, taken: Vec::new(), pass, node, dropped: None },
+            None => Custody {
+                site,
+                taken: Vec::new(),
+                pass,
+                node,
+                dropped: None,
+                holes: Runs::default(),
+            },
         };
+        let before = custody.taken.clone();
         let mut problems = Vec::new();
         let mut new = Vec::new();
         // The row is stored all the same: its position makes the sender start again.
@@ -114,7 +131,7 @@ impl Outbox {
                 custody.add(last);
             }
             // A publisher that gives up a row raises the floors of later ones. An inbox would then discard that row's copy.
-            let holds = |last| self.position(&stream, &custody).holds_any_up_to(last);
+            let holds = |last| self.holds_any_up_to(&stream, last);
             let holds_dropped = custody.dropped.is_some_and(holds);
             for mut message in messages {
                 if custody.has(message.sequence) {
@@ -133,11 +150,21 @@ impl Outbox {
                 new.push(queued);
             }
         }
-        let value = wire::encode(&Row::Custody(stream.clone(), custody.clone())).ok();
-        let row = StreamRow { key: format!("stream {stream}"), value };
+        if let Some(withheld) = &withheld {
+            custody.note_withheld(withheld, &before, new.iter().map(|(.., it)| it.sequence));
+        }
+
+        let row = custody.row(&stream);
         let sequences = new.iter().map(|(sequence, ..)| *sequence).collect();
         self.carried.taking.insert(stream.clone(), (custody, sequences));
         Ok(Intake { stream, messages: new, row, problems })
+    }
+
+    /// Whether this node still has a message of `stream` up to `last` to deliver.
+    fn holds_any_up_to(&self, stream: &Stream, last: u64) -> bool {
+        let waiting = self.queues.get(&stream.queue()).into_iter().flat_map(|it| it.sequences());
+        let waiting = waiting.map(|own| self.carried.in_stream(own));
+        waiting.chain(self.parked_in(stream)).any(|sequence| sequence <= last)
     }
 
     /// Accepts one message, unless its stream already has as much as its provider allows on the publisher's node.
@@ -166,7 +193,7 @@ impl Outbox {
         }
         let id = MessageId { publisher: stream.publisher, sequence: message.sequence };
         let origin = Origin { id, is_retried: false };
-        self.carried.origins.insert(self.next, origin);
+        self.carried.add_origin(self.next, origin);
         let groups = [stream.group.clone()].into();
         Some((self.accept(time, account, &message.subject, size, groups), origin, message))
     }

@@ -20,7 +20,7 @@ use wattle_contracts::message::{Group, MessageId};
 
 pub(super) use self::id_set::IdSet;
 use self::question::{CarriedAnswer, CarriedQuestion};
-pub use self::question::{Inquiry, relayed_log_holdings};
+pub use self::question::{Inquiry, fit_log_holdings, relayed_log_holdings, unanswered_groups};
 use super::catch_up::CatchUp;
 use super::jobs::{Job, Purpose};
 use super::links::Link;
@@ -46,8 +46,12 @@ struct Confirmed {
 }
 
 impl Subscriber {
-    /// Keeps [`Subscriber::recorded`] in step with the progress of the message `id`.
+    /// Keeps its sets of messages in step with the progress of the message `id`.
     pub(super) fn track(&mut self, id: MessageId, progress: Option<&Progress>) {
+        if progress.is_none_or(|progress| !progress.state.is_open()) {
+            self.has_new_position |= self.position.earlier.remove(id);
+        }
+
         let Some(recorded) = &mut self.recorded else { return };
         let handled = progress.filter(|progress| progress.state == State::Handled);
         if handled.is_some_and(|progress| self.position.inbox.as_ref() == Some(&progress.note)) {
@@ -85,22 +89,26 @@ impl Log {
         self.two_trips = trips.max().unwrap_or(Duration::ZERO);
 
         let mut needs_survey = false;
-        for (queue, _) in carried {
+        let can_ask = !carried.is_empty() && cx.routes.all_read_envelopes();
+        self.subscribers.values_mut().for_each(|one| one.is_asked = false);
+        for (queue, via) in carried {
             let Some(subscriber) = self.subscribers.get_mut(&queue) else { continue };
+            subscriber.is_asked = can_ask && queue == via;
             let position = &mut subscriber.position;
             if subscriber.recorded.is_none() {
                 subscriber.recorded = Some(IdSet::default());
                 needs_survey |= position.inbox.is_some();
             }
-            if position.round.is_none() {
+            // The first round of a removed group begins when it returns, and its inbox is known.
+            if position.round.is_none()
+                && (queue == via || position.inbox.is_some() || self.inboxes.has(&queue))
+            {
                 // Several logs may ask one inbox, and each must find its own answer.
                 let unique = format!("{} {next} {:?}", cx.routes.router().me, self.name);
                 let digest = Digest::of(unique.as_bytes());
                 position.round = digest.as_bytes().first_chunk().copied().map(u64::from_be_bytes);
                 // The inbox may be restored before its first answer. But a site that can't answer may run an old version for long.
-                if position.inbox.is_none()
-                    && (queue.site.is_none() || cx.routes.all_read_envelopes())
-                {
+                if position.inbox.is_none() && (queue.site.is_none() || can_ask) {
                     position.inbox = self.inboxes.name(&queue);
                 }
                 subscriber.has_new_position = true;
@@ -111,6 +119,29 @@ impl Log {
             // An order that waits may be the one that precedes the questions. A survey changes nothing, so it can go first.
             self.plan_first(Purpose::Survey);
         }
+    }
+
+    /// Whether the inventory `theirs` leaves it open which inbox has the messages of `queue` that it confirms.
+    fn awaits_answer(&self, queue: &Group, theirs: &[Holding]) -> bool {
+        let Some(Subscriber { position, is_asked, .. }) = self.subscribers.get(queue) else {
+            return false;
+        };
+        let Some(round) = position.round else { return true };
+
+        let declared = self.inboxes.name(queue);
+        let is_new =
+            !position.earlier.is_empty() || (declared.is_some() && declared != position.inbox);
+        *is_asked && is_new && CarriedAnswer::find(theirs, queue, round).is_none()
+    }
+
+    /// Whether `queue` has had the inbox that it has in `theirs` for all its unconfirmed messages.
+    fn has_same_inbox(&self, queue: &Group, theirs: &[Holding]) -> bool {
+        let asked = self.subscribers.get(queue).filter(|one| one.is_asked);
+        let Some(Subscriber { position, .. }) = asked else { return false };
+        let answer = position.round.and_then(|round| CarriedAnswer::find(theirs, queue, round));
+        position.inbox.is_some()
+            && position.earlier.is_empty()
+            && answer.map_or(self.inboxes.has(queue), |answer| answer.inbox == position.inbox)
     }
 
     /// Records the messages of `queue` that an inventory has `confirmed`, and begins a catch-up if its answer shows a loss.
@@ -188,19 +219,32 @@ impl Outbox {
     }
 
     /// The copies that an inventory must not confirm yet, since their log could not record the inbox that has them. They are
-    /// confirmed when that inventory is read again.
-    pub(in crate::outbox) fn unconfirmable(&self, key: &QueueKey) -> BTreeSet<u64> {
+    /// confirmed when it is read again, or by the next one.
+    pub(in crate::outbox) fn unconfirmable(
+        &self,
+        key: &QueueKey,
+        theirs: &[Holding],
+    ) -> BTreeSet<u64> {
         let is_opening = self.logs.open.values().any(|log| !log.reading.has_caught_up);
+        let awaiting = self.logs.open.values().filter(|log| log.awaits_answer(&key.group, theirs));
+        let awaiting: BTreeSet<LogId> = awaiting.map(|log| log.id).collect();
         let is_early = |sequence: &u64| match self.logs.links.get(*sequence) {
-            Some(link) => {
-                let subscriber =
-                    self.logs.open.get(&link.log).and_then(|log| log.subscribers.get(&key.group));
-                subscriber.is_some_and(|one| one.position.round.is_none())
-            }
+            Some(link) => awaiting.contains(&link.log),
             None => is_opening && self.copies.id_of(*sequence).is_some(),
         };
         let held = self.queues.get(key).into_iter();
         held.flat_map(|held| held.sequences().chain(held.set_aside())).filter(is_early).collect()
+    }
+
+    /// Tells the messages of `queue` that are sent again if `theirs` confirms them although their inbox lacks them.
+    pub(in crate::outbox) fn checked_by_inbox(
+        &self,
+        queue: &Group,
+        theirs: &[Holding],
+    ) -> impl Fn(u64) -> bool {
+        let checking = self.logs.open.values().filter(|log| log.has_same_inbox(queue, theirs));
+        let checking: BTreeSet<LogId> = checking.map(|log| log.id).collect();
+        move |sequence| self.logs.links.get(sequence).is_some_and(|it| checking.contains(&it.log))
     }
 
     /// Records the answers among `theirs`, and the messages that the same inventory has `settled`.

@@ -9,6 +9,7 @@ use wattle_contracts::id::{ComponentId, LocalName};
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{App, StoreInstance};
 
+use super::store::Row;
 use super::{Log, LogContext, versions};
 use crate::outbox::inbox_entry::inbox_name;
 
@@ -52,15 +53,37 @@ fn inbox_in<'a>(app: &'a App, group: &LocalName) -> Option<Option<&'a LocalName>
     own.map(|subscription| subscription.inbox.as_ref()).max()
 }
 
+/// The store in the name of an inbox.
+fn store_of(inbox: &str) -> &str {
+    inbox.split_once(' ').map_or(inbox, |(store, _)| store)
+}
+
 impl Log {
     /// The name of the inbox that records the messages of `queue`, unless its subscriber has named another store.
     pub(super) fn declared_inbox(&self, queue: &Group) -> Option<String> {
         let store = self.inboxes.0.get(&queue.declared())?.0.to_string();
         match self.subscribers.get(queue).and_then(|one| one.position.inbox.as_ref()) {
-            Some(named) => (named.split(' ').next() == Some(&store)).then(|| named.clone()),
+            Some(named) => (store_of(named) == store).then(|| named.clone()),
             // A site may stay on an earlier version for long.
             None => queue.site.is_none().then_some(store),
         }
+    }
+
+    /// Whether another present group may record `row` in the inbox of `queue`. Once that group is removed, a restored inbox could
+    /// take it for a former name.
+    pub(super) fn may_share_inbox(&self, row: &Row, queue: &Group) -> bool {
+        let declared = |queue: &Group| Some(self.inboxes.0.get(&queue.declared())?.0.to_string());
+        let named = self.subscribers.get(queue).and_then(|one| one.position.inbox.as_deref());
+        let Some(own) = declared(queue).or(named.map(|inbox| store_of(inbox).into())) else {
+            return false;
+        };
+        row.progress.iter().any(|(other, progress)| {
+            other.app == queue.app
+                && other.name != queue.name
+                && (declared(other).as_ref() == Some(&own) || store_of(&progress.note) == own)
+                && self.history.is_current(&other.declared())
+                && !self.history.never_beside(&queue.declared()).contains(&other.declared())
+        })
     }
 
     /// Whether an inbox has recorded all that `queue` has handled of the copies on this node. Those of 0.3 may be older than it.

@@ -4,7 +4,11 @@
 //! continues under a new sequence. But a backup of this node may have it waiting under the old one, and after a restore it would
 //! be skipped.
 
-use super::Log;
+use std::ops::RangeInclusive;
+
+use wattle_contracts::message::Group;
+
+use super::{Log, bereft_queue};
 use crate::outbox::{Outbox, QueueKey, Sending};
 
 impl Outbox {
@@ -13,8 +17,7 @@ impl Outbox {
     pub(in crate::outbox) fn spare_unhandled(&self, sending: &mut Sending) {
         let own = self.queues.get(&QueueKey::own(sending.group.clone()));
         let Some(queue) = own.filter(|_| sending.on_behalf.is_none()) else { return };
-        let is_unknown =
-            self.logs.open.values().filter(|log| log.is_on_node()).any(Log::has_unplaced_rows);
+        let is_unknown = self.has_unplaced_rows();
         let displaced = &self.logs.links.displaced;
         let known = [queue.first_set_aside(), displaced.first().map(|(first, _)| *first)];
         let lowest = if is_unknown { Some(0) } else { known.into_iter().flatten().min() };
@@ -22,9 +25,28 @@ impl Outbox {
 
         sending.floor = sending.floor.min(lowest);
         for (&sequence, envelope) in sending.sequences.iter().zip(&mut sending.envelopes) {
-            let row = displaced.range(..(sequence, 0)).next_back().map(|(first, _)| *first);
+            // A row may have had any sequence between its first and its present one.
+            let row = displaced.first().filter(|(first, _)| *first < sequence);
+            let row = row.map(|_| self.logs.links.last_displaced.min(sequence - 1));
             let before = queue.unhandled_before(sequence).max(row).filter(|_| !is_unknown);
             envelope.settled_from = Some(before.map_or(sequence, |before| before + 1));
         }
+    }
+
+    /// The sequences under which the unhandled rows of `group` may have waited before.
+    pub(in crate::outbox) fn former_sequences(&self, group: &Group) -> Vec<RangeInclusive<u64>> {
+        if self.has_unplaced_rows() {
+            return vec![0..=self.next];
+        }
+
+        let queues = [group.clone(), bereft_queue(&group.declared())];
+        let queues = queues.map(|queue| self.queues.get(&QueueKey::own(queue)));
+        let is_unhandled = |present: u64| queues.iter().flatten().any(|it| it.holds(present));
+        let displaced = self.logs.links.displaced.iter().filter(|(_, it)| is_unhandled(*it));
+        displaced.map(|(first, present)| *first..=present.saturating_sub(1)).collect()
+    }
+
+    fn has_unplaced_rows(&self) -> bool {
+        self.logs.open.values().filter(|log| log.is_on_node()).any(Log::has_unplaced_rows)
     }
 }

@@ -28,6 +28,8 @@ pub(super) struct Links {
     by_row: BTreeSet<(LogId, i64, u64)>,
     /// The rows on the node that have another sequence than the one that they were published with: first that, then theirs.
     pub(super) displaced: BTreeSet<(u64, u64)>,
+    /// The highest sequence that such a row has had.
+    pub(super) last_displaced: u64,
     /// The queues that are settling a message, and whose logs need not hear of that.
     detached: BTreeSet<(u64, Group)>,
     bodies: BTreeMap<u64, Vec<u8>>,
@@ -144,6 +146,7 @@ impl Links {
         self.by_row.insert((link.log, link.key.position, sequence));
         if link.is_on_node && link.key.sequence != sequence {
             self.displaced.insert((link.key.sequence, sequence));
+            self.last_displaced = self.last_displaced.max(sequence);
         }
         self.links.insert(sequence, link);
         if let Some(body) = body.filter(|body| self.cached + body.len() <= MAX_CACHED) {

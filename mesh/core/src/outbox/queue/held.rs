@@ -71,7 +71,7 @@ impl Queue {
         }
     }
 
-    /// Settles a message, whether it waits or is parked.
+    /// Settles a message, whether it waits or is parked. One that is parked again only gets the new reason.
     pub(in crate::outbox) fn settle_any(
         &mut self,
         group: &Group,
@@ -79,7 +79,14 @@ impl Queue {
         how: Settled,
         actions: &mut Vec<Action>,
     ) {
-        if self.parked.remove(&sequence).is_some() || self.begin_settling(sequence) {
+        let was_parked = match (&how, self.parked.get_mut(&sequence)) {
+            (Settled::Parked(why), Some(parked)) => {
+                parked.why.clone_from(why);
+                true
+            }
+            _ => self.parked.remove(&sequence).is_some(),
+        };
+        if was_parked || self.begin_settling(sequence) {
             actions.push(Action::Settle { group: group.clone(), sequence, how });
         }
     }
@@ -96,20 +103,6 @@ impl Queue {
 
     pub(in crate::outbox) fn park(&mut self, sequence: u64, subject: Subject, why: String) {
         self.parked.insert(sequence, Parked { subject, why });
-    }
-
-    /// Settles the parked messages that `is_done` selects by their sequence and last failure.
-    pub(in crate::outbox) fn settle_parked(
-        &mut self,
-        group: &Group,
-        is_done: impl Fn(u64, &str) -> bool,
-        actions: &mut Vec<Action>,
-    ) {
-        self.parked.retain(|&sequence, parked| {
-            let (is_done, how) = (is_done(sequence, &parked.why), Settled::Handled);
-            actions.extend(is_done.then(|| Action::Settle { group: group.clone(), sequence, how }));
-            !is_done
-        });
     }
 
     /// The messages that are parked on disk.

@@ -1,5 +1,7 @@
 //! Messages that cross an air gap in bundles.
 
+mod withheld;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -35,6 +37,8 @@ fn subscriptions() -> Subscriptions {
 /// The subscriber's node is reachable, or behind the gap.
 struct Side {
     is_far: bool,
+    /// Whether no node runs 0.3.
+    is_upgraded: bool,
 }
 
 impl Reach for Side {
@@ -48,6 +52,14 @@ impl Reach for Side {
 
     fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
         None
+    }
+
+    fn reads_envelopes(&self, _: NodeId) -> bool {
+        self.is_upgraded
+    }
+
+    fn all_read_envelopes(&self) -> bool {
+        self.is_upgraded
     }
 
     fn gap(&self, _: &Group) -> Option<Gap> {
@@ -72,7 +84,8 @@ impl Subscriber {
                 Next::Handle(..) if self.failing.as_ref() == Some(handling.subject()) => {
                     handling.not_handled(&CallError::new(ErrorKind::Internal, "no"));
                 }
-                Next::Handle(_, body) => {
+                Next::Handle(id, body) => {
+                    let (_, body) = handling.open(id, body);
                     self.handled.push((handling.subject().clone(), body[0]));
                     handling.handled(&mut self.inbox);
                     handling.written(Ok::<(), &str>(()));
@@ -106,7 +119,7 @@ impl Holder {
             key: SigningKey::from_seed([seed; 32]).unwrap(),
             outbox: Outbox::new(config.clone(), 1, [], []),
             config,
-            side: Side { is_far },
+            side: Side { is_far, is_upgraded: false },
             now: 0,
             next: 1,
             messages: BTreeMap::new(),

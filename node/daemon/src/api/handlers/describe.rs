@@ -2,18 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{
     App, OfflineSite, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues, TimerSpec,
     ValuePlace,
 };
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::backlog::{self, Backlogs};
+use wattle_mesh_core::backlog;
 use wattle_mesh_core::cells::listing;
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::membership::reach;
-use wattle_mesh_core::outbox::LostMessages;
 use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
 use wattle_mesh_net::{
@@ -293,13 +292,9 @@ fn is_summarised(mesh: &Mesh, view: &View, cell: &CellName) -> bool {
             let runs = listing::runs(member);
             runs.components == node.runs.components
                 && runs.failing.is_empty() == node.runs.failing.is_empty()
-                && gaps(&backlog::take(&mut member.labels.clone())).eq(gaps(&node.backlog))
+                && backlog::has_same_gaps(&backlog::take(&mut member.labels.clone()), &node.backlog)
         })
     })
-}
-
-fn gaps(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, LostMessages)> {
-    backlogs.iter().filter_map(|(app, backlog)| Some((app, backlog.lost?)))
 }
 
 /// The other nodes that should run a component, but don't, and report no failure.

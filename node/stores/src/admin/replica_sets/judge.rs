@@ -199,6 +199,11 @@ impl Judge<'_> {
             all.push(self.remedy(set));
             return Some(format!("{instance} has no quorum: {}", all.join("; ")));
         }
+        all.extend(
+            named(&|one| one.reachable && one.role == ReplicaRole::Follower && !one.voter).map(
+                |names| format!("its leader has not yet reached the removed replica on {names}"),
+            ),
+        );
         let ties = set.members.iter().filter(|one| one.role == ReplicaRole::Tiebreaker).count();
         let count = set.members.len() - ties;
         if count < set.declared as usize {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use rand::Rng;
+use rand::seq::SliceRandom as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::{CargoKind, Holding};
@@ -12,11 +14,14 @@ use wattle_contracts::wire;
 use super::IdSet;
 use crate::outbox::log::LogId;
 use crate::outbox::log::catch_up::{Answer, QUESTION_SIZE, named_inbox, question};
-use crate::outbox::{Reach, SendOutcome, Sending};
+use crate::outbox::{Reach, Routes, SendOutcome, Sending};
 
 /// The beginnings of the names of the two kinds of holdings. The queue and the round follow.
 const QUESTION: &str = "question ";
 const ANSWER: &str = "answer ";
+
+/// Maximum total size of the questions and answers in an inventory, in bytes. A whole inventory must stay below 4 MiB.
+const MAX_BYTES: u64 = 1 << 20;
 
 /// A log's question for an inbox at the other end.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -215,6 +220,41 @@ pub fn relayed_log_holdings(
     questions.filter_map(|question| question.holding()).chain(answers).collect()
 }
 
+/// The groups on this side of the gap that have not said, in `ours`, whether they still have the messages that `theirs` names.
+pub fn unanswered_groups(
+    theirs: &[Holding],
+    ours: &[Holding],
+    routes: &dyn Routes,
+) -> BTreeSet<Group> {
+    let answered: BTreeSet<&String> = ours.iter().map(|one| &one.name).collect();
+    let is_open = |it: &CarriedQuestion| {
+        let is_here = routes.gap(&it.via).is_none()
+            && routes.router().subscriptions.component(&it.via).is_some();
+        let names_handled = !it.recorded.is_empty() || !it.marks.is_empty();
+        is_here && it.queue == it.via && names_handled && !answered.contains(&it.answer_name())
+    };
+    CarriedQuestion::all_in(theirs).filter(is_open).map(|it| it.via).collect()
+}
+
+/// Keeps the questions and answers that fit into a quarter of a bundle's `max_size`, and returns whether all do. They are chosen at
+/// random, so that each gets its turn.
+pub fn fit_log_holdings(
+    all: &mut Vec<Holding>,
+    max_size: Option<u64>,
+    random: &mut impl Rng,
+) -> bool {
+    let mut room = max_size.map_or(MAX_BYTES, |size| MAX_BYTES.min(size / 4));
+    let count = all.len();
+    all.shuffle(random);
+    all.retain(|one| {
+        let size = size_of::<Holding>() + one.name.len() + one.position.len();
+        let left = room.checked_sub(size as u64);
+        room = left.unwrap_or(room);
+        left.is_some()
+    });
+    all.len() == count
+}
+
 fn name(kind: &str, queue: &Group, round: u64) -> String {
     format!("{kind}{queue} {round:x}")
 }
@@ -226,6 +266,8 @@ fn decode<T: DeserializeOwned>(holding: &Holding) -> Option<T> {
 
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng as _;
+    use rand::rngs::SmallRng;
     use wattle_contracts::id::NodeId;
     use wattle_contracts::message::{DeliveryReply, DeliveryStop};
     use wattle_contracts::wire::reasons::Reason;
@@ -289,6 +331,21 @@ mod tests {
         assert!(joined.lost.iter().eq([1, 9, 4000].map(id)) && !joined.lacks(id(5001)));
         assert_eq!(joined.unchecked, None);
         assert_eq!(CarriedAnswer::find(&both, &books(), 8), None);
+    }
+
+    #[test]
+    fn each_holding_gets_its_turn_in_a_small_bundle() {
+        let all = ["a", "b", "c"].map(|name| holding((name.into(), vec![0; 1000])));
+        let mut random = SmallRng::seed_from_u64(1);
+        assert!(fit_log_holdings(&mut all.to_vec(), None, &mut random));
+
+        let mut sent = BTreeSet::new();
+        for _ in 0..20 {
+            let mut kept = all.to_vec();
+            assert!(!fit_log_holdings(&mut kept, Some(6000), &mut random) && kept.len() == 1);
+            sent.extend(kept.into_iter().map(|one| one.name));
+        }
+        assert_eq!(sent.len(), all.len());
     }
 
     #[test]

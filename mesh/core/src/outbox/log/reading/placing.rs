@@ -113,7 +113,7 @@ impl Outbox {
                 is_copied,
                 is_partial: false,
                 is_first: progress.state == State::Waiting && is_of_node && !is_copied,
-                is_again: is_again(progress)
+                is_again: (is_again(progress) && log.may_share_inbox(row, queue))
                     || log.may_mislead((row, &checked.subject), queue, &formerly),
                 formerly,
                 since: if copies_all { 0 } else { progress.since },

@@ -154,6 +154,7 @@ impl Log {
     ) -> bool {
         let is_removed = |group: &&Group| {
             group.app == queue.app
+                && group.name != queue.name
                 && !lacks_subscription(group)
                 && !self.history.is_current(&group.declared())
         };

@@ -1,0 +1,120 @@
+//! Parked messages that later ones pass on their way across an air gap.
+
+use super::*;
+
+fn upgraded(seed: u8, is_far: bool) -> Holder {
+    let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..config() });
+    holder.side.is_upgraded = true;
+    holder
+}
+
+fn failing() -> Subscriber {
+    Subscriber { failing: "a".parse().ok(), ..Subscriber::default() }
+}
+
+fn carry(from: &mut Holder, theirs: &[Holding], to: &mut Holder) {
+    let frames = from.pack(theirs, None).into_iter();
+    let read = frames.map(|frame| Batch::read(&frame.sign(&from.key).unwrap()).unwrap());
+    to.take(&Vec::from_iter(read));
+    to.restart();
+}
+
+fn deliver_by_line(publisher: &mut Holder, subscriber: &mut Subscriber) {
+    publisher.side.is_far = false;
+    publisher.deliver(subscriber, 2);
+    publisher.side.is_far = true;
+}
+
+fn numbers(subscriber: &Subscriber) -> Vec<u8> {
+    subscriber.handled.iter().map(|(_, number)| *number).collect()
+}
+
+#[test]
+fn a_restored_publisher_keeps_a_message_that_was_parked_while_later_ones_crossed() {
+    for has_line in [false, true] {
+        let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+        let mut subscriber = failing();
+        publisher.publish("a", 0, None);
+        let backup = publisher.messages.clone();
+        deliver_by_line(&mut publisher, &mut subscriber);
+
+        // The first of these is parked on arrival, above the hole.
+        publisher.publish("a", 1, None);
+        publisher.publish("b", 2, None);
+        carry(&mut publisher, &[], &mut site);
+        site.deliver(&mut subscriber, 2);
+
+        publisher.messages = backup;
+        publisher.next = 1 << 60;
+        publisher.restart();
+        publisher.publish("b", 3, None);
+        subscriber.failing = None;
+        carry(&mut publisher, &[], &mut site);
+        site.deliver(&mut subscriber, 2);
+
+        if has_line {
+            deliver_by_line(&mut publisher, &mut subscriber);
+            assert_eq!(numbers(&subscriber), [2, 3, 0]);
+        } else {
+            publisher.confirm(&site.holdings());
+            assert_eq!((publisher.status().waiting, publisher.status().parked), (0, 1));
+        }
+    }
+}
+
+#[test]
+fn the_line_brings_a_message_again_that_was_parked_on_arrival() {
+    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    let mut subscriber = failing();
+    for (subject, number) in [("a", 0), ("b", 1)] {
+        publisher.publish(subject, number, None);
+        carry(&mut publisher, &[], &mut site);
+        site.deliver(&mut subscriber, 2);
+    }
+
+    subscriber.failing = None;
+    deliver_by_line(&mut publisher, &mut subscriber);
+    assert_eq!(numbers(&subscriber), [1, 0]);
+}
+
+#[test]
+fn a_restored_node_does_not_confirm_what_it_had_parked_whatever_another_position_says() {
+    let [mut publisher, mut site, mut other] = [1, 2, 3].map(|seed| upgraded(seed, seed == 1));
+    let mut subscriber = failing();
+    for (subject, number, node) in [("b", 0, &mut other), ("a", 1, &mut site)] {
+        publisher.publish(subject, number, None);
+        carry(&mut publisher, &[], node);
+        node.deliver(&mut subscriber, 2);
+    }
+    let inventory = [site.holdings(), other.holdings()].concat();
+    publisher.confirm(&inventory);
+
+    site = upgraded(2, false);
+    publisher.publish("b", 2, None);
+    carry(&mut publisher, &inventory, &mut site);
+    site.deliver(&mut subscriber, 2);
+    publisher.confirm(&site.holdings());
+    assert_eq!(numbers(&subscriber), [0, 2]);
+    assert_eq!((publisher.status().waiting, publisher.status().parked), (0, 1));
+}
+
+#[test]
+fn a_hole_ends_with_its_message_and_is_never_named_to_an_older_node() {
+    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    publisher.publish("a", 0, None);
+    deliver_by_line(&mut publisher, &mut failing());
+    publisher.publish("b", 1, None);
+    for is_upgraded in [false, true] {
+        publisher.side.is_upgraded = is_upgraded;
+        assert_eq!(publisher.pack(&[], None)[0].withheld.is_some(), is_upgraded);
+    }
+    carry(&mut publisher, &[], &mut site);
+
+    let parked = publisher.outbox.take_parked(&office());
+    publisher.outbox.dropped(&office(), &parked, true);
+    for (number, has_hole) in [(2, true), (3, false)] {
+        publisher.publish("b", number, None);
+        assert_eq!(publisher.pack(&site.holdings(), None)[0].withheld.is_some(), has_hole);
+        carry(&mut publisher, &site.holdings(), &mut site);
+    }
+}
