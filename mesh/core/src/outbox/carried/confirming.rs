@@ -18,7 +18,7 @@ const LOST_WHILE_PARKED: &str =
 const WITHHELD_BEFORE_RESTORE: &str = "it was set aside before its sender was restored, and later messages have crossed the \
      air gap without it: retry or drop it here";
 
-/// What an inventory says about one message.
+/// The result of one message, according to an inventory.
 enum Verdict {
     /// It has left the queues over there, for this reason unless it was handled.
     Done(Option<Unhandled>),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Custody, QueueKey};
 use crate::outbox::{Epoch, OnBehalf, Outbox, Sending};
 
-/// Maximum number of runs in a frame or a position. The last one covers all further ones, which at worst parks a handled message.
+/// Maximum number of runs in a frame or a position. The last one covers all further ones, and the sequences between them.
 const MAX_RUNS: usize = 256;
 
 /// Some sequences of a stream.
@@ -113,7 +113,7 @@ impl Custody {
 }
 
 impl Outbox {
-    /// What a queue withholds from frames that end with the sequence `last` of its stream.
+    /// The sequences that a queue withholds from frames that end with the sequence `last` of its stream.
     pub(super) fn withheld(&self, key: &QueueKey, last: u64) -> Withheld {
         let parked = self.queues.get(key).into_iter().flat_map(|queue| queue.set_aside());
         let parked = parked.map(|own| self.carried.in_stream(own)).map(|it| it..=it);

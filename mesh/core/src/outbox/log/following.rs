@@ -35,7 +35,8 @@ impl Log {
             Some(patterns) => patterns.iter().map(SubjectPattern::first_token).collect(),
             None => [None].into(),
         };
-        let (subscriptions, store) = (routes.router().subscriptions, self.name.store.clone());
+        let subscriptions = routes.router().subscriptions;
+        let store = self.name.store.clone();
         let subscribed = subscriptions.in_mesh().filter(|(_, pattern)| {
             let token = pattern.first_token();
             token.is_none() || first_tokens.contains(&token) || first_tokens.contains(&None)
