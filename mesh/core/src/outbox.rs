@@ -395,6 +395,7 @@ impl Outbox {
         self.next_check = now.plus(EXPIRY_CHECK_INTERVAL);
         self.find_gaps(reach, actions);
         self.settle_given_up(actions);
+        actions.append(&mut self.carried.recalled);
         self.expire(time, actions);
         self.changed.clear();
         self.due.clear();

@@ -57,9 +57,12 @@ impl SimulatedMesh {
         Some(Bundle { head, messages, stores })
     }
 
-    /// Checks a bundle, and imports its records.
+    /// Checks a bundle, and imports its records. Its confirmations come first, since the records may change subscriptions.
     pub(crate) fn take_records(&mut self, number: usize, bundle: &Bundle) -> Result<(), NotTaken> {
-        let (Accepted { records, .. }, _) = self.accept(number, bundle)?;
+        let (Accepted { records, inventory, .. }, _) = self.accept(number, bundle)?;
+        for node in self.reachable(number) {
+            self.with(node, |machine, cx| machine.confirm_messages(&inventory.holdings, cx));
+        }
         self.remembering(|mesh| mesh.with(number, |machine, cx| machine.import(records, cx)));
         Ok(())
     }

@@ -63,6 +63,8 @@ pub(crate) struct Plan {
     /// Whether the office has its second name, and whether it has ever had it.
     pub(crate) is_renamed: bool,
     pub(crate) was_renamed: bool,
+    /// If the office's two groups divide the subjects instead: the one that takes each.
+    pub(crate) division: Option<[usize; 3]>,
     pub(crate) keep: Duration,
     pub(crate) retain: Duration,
     pub(crate) max_messages: Option<u32>,
@@ -114,6 +116,7 @@ impl Plan {
             changing,
             is_renamed: false,
             was_renamed: false,
+            division: None,
             keep: *[Duration::MAX, Duration::MAX, WEEK, seconds(20)].choose(rng).unwrap(),
             retain: *[WEEK, WEEK, seconds(30), seconds(3)].choose(rng).unwrap(),
             max_messages: *[None, None, Some(40), Some(6)].choose(rng).unwrap(),
@@ -148,6 +151,15 @@ impl Plan {
     pub(crate) fn declare(&self) -> Declared {
         let mut app = without_subscriptions();
         app.subscriptions = Reader::ALL.iter().filter_map(|it| self.subscription(*it)).collect();
+        if let Some(division) = self.division {
+            let office = app.subscriptions.remove(0);
+            let parts = SUBJECTS.iter().zip(division).map(|(subject, group)| SubscriptionSpec {
+                subjects: vec![subject.parse().unwrap()],
+                group: Reader::Office.groups()[group].parse().unwrap(),
+                ..office.clone()
+            });
+            app.subscriptions.extend(parts);
+        }
         let sales = app.providers.values_mut().find(|spec| spec.outbox.is_some()).unwrap();
         let keep = u64::try_from(self.keep.as_millis());
         sales.queue.keep = Some(keep.map_or(Retention::UntilHandled, Retention::Millis));

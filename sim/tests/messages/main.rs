@@ -4,8 +4,8 @@
 //! of sales, faults, restores and operator's commands ([`steps`]). Statements, deliveries, replies and disk writes each take
 //! their own time, so any step can fall between them. Then the faults end, and the [`oracles`] look for each message.
 //!
-//! Some seeds publish outside transactions instead, into the log on one node ([`on_node`]). Each seed runs by line, and across an
-//! [`air_gap`].
+//! Some seeds publish outside transactions instead, into the log on one node ([`on_node`]). Each seed runs by line, across an
+//! [`air_gap`], and with two groups on one inbox.
 //!
 //! It is a program of its own, so that it can be changed without compiling the simulator.
 
@@ -35,7 +35,7 @@ use wattle_sim::rng::Seeded;
 use wattle_sim::stores::seeds;
 
 use self::air_gap::AirGap;
-use self::app::{Declared, Plan};
+use self::app::{Declared, Plan, Reader, Takes};
 use self::messages::Message;
 use self::network::{Flight, OlderNode};
 use self::on_node::OnNode;
@@ -55,10 +55,11 @@ const REGRESSIONS: [u64; 42] = [
     1736, 1953, 2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3359, 3398, 3915, 4068, 4198, 4258,
     4377, 4823, 5656, 5783, 6238, 6748, 7291, 7351,
 ];
-const AIR_GAP_REGRESSIONS: [u64; 18] = [
-    31, 48, 56, 173, 184, 280, 387, 1001, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419, 3559,
-    4833,
+const AIR_GAP_REGRESSIONS: [u64; 19] = [
+    31, 48, 56, 173, 184, 280, 387, 1001, 1852, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419,
+    3559, 4833,
 ];
+const TWO_GROUPS_REGRESSIONS: [u64; 5] = [2252, 3175, 3597, 3821, 4292];
 
 /// A fault in the driver, which an oracle must catch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,6 +138,17 @@ impl Run {
         run
     }
 
+    /// A run in which two groups share the office's inbox, and pass subjects to each other. Every third crosses an air gap.
+    fn with_two_groups(seed: u64, mutant: Option<Mutant>) -> Self {
+        let new = if seed.is_multiple_of(3) { Self::across_air_gap } else { Self::new };
+        let mut run = new(seed, mutant);
+        run.plan.changing = Reader::Office;
+        run.plan.takes[Reader::Office as usize] = Takes::All;
+        run.plan.division = Some([0; 3]);
+        run.declared = run.plan.declare();
+        run
+    }
+
     fn run(mut self) -> Self {
         self.note(format!("{:?}, older node: {:?}", self.plan, self.older));
         self.open_log();
@@ -188,6 +200,11 @@ fn each_committed_message_is_handled_once_or_listed() {
 #[test]
 fn each_committed_message_is_handled_once_or_listed_across_an_air_gap() {
     check_seeds(Run::across_air_gap, &AIR_GAP_REGRESSIONS);
+}
+
+#[test]
+fn each_committed_message_is_handled_once_or_listed_with_two_groups() {
+    check_seeds(Run::with_two_groups, &TWO_GROUPS_REGRESSIONS);
 }
 
 fn check_seeds(new: fn(u64, Option<Mutant>) -> Run, regressions: &[u64]) {

@@ -11,6 +11,7 @@ use crate::Run;
 use crate::app::{Reader, SUBJECTS, Takes};
 use crate::contents::Progress;
 use crate::oracles::Oracle;
+use crate::steps::groups;
 
 /// A committed message.
 #[derive(Debug, Default)]
@@ -57,6 +58,10 @@ pub(crate) struct Fate {
     pub(crate) was_resubscribed: bool,
     /// Whether the reader's group was renamed since its commit.
     pub(crate) was_renamed: bool,
+    /// Number of times that its subject has gone to the office's other group since then.
+    pub(crate) moves: usize,
+    /// Whether a new run of its log has found its row, but not yet the group that had its subject.
+    pub(crate) is_unattributed: bool,
     /// Whether it has arrived without the log's envelope, as between nodes of 0.3.
     pub(crate) came_bare: bool,
     /// Whether that was a copy from an earlier run of a log.
@@ -162,9 +167,25 @@ impl Run {
 
     /// Whether the log has stored that the present group of `reader` was the last of its groups to take `subject`.
     fn log_knows(&self, reader: Reader, subject: usize) -> bool {
+        self.last_stored_taker(reader, subject) == Some(self.plan.group(reader))
+    }
+
+    fn last_stored_taker(&self, reader: Reader, subject: usize) -> Option<Group> {
         let own = self.stored_subscriptions(subject).into_iter();
         let own = own.filter(|(_, group)| Reader::of(group) == Some(reader));
-        own.max().is_some_and(|(_, group)| group == self.plan.group(reader))
+        own.max().map(|(_, group)| group)
+    }
+
+    /// Sets [`Fate::is_unattributed`]. A log writes a change of subscriptions a moment after the next row may commit.
+    pub(crate) fn find_unattributed(&mut self) {
+        let Some(division) = self.plan.division else { return };
+        let stored = [0, 1, 2].map(|subject| self.last_stored_taker(Reader::Office, subject));
+        for Message { subject, fates, .. } in self.messages.iter_mut().filter(|it| !it.is_pruned) {
+            let fate = &mut fates[Reader::Office as usize];
+            let first = &groups(Reader::Office)[(division[*subject] + fate.moves) % 2];
+            fate.is_unattributed |=
+                fate.state.is_none() && stored[*subject].as_ref() != Some(first);
+        }
     }
 
     /// Whether the log has stored that `group` has ever taken all subjects.

@@ -89,6 +89,7 @@ impl Message {
             || fate.was_replayed
             || fate.may_have_heir
             || fate.was_in_gap
+            || (fate.is_unattributed && fate.moves > 0)
             || (self.lacks_row && fate.was_resubscribed)
             || (fate.was_renamed && self.has_met_older)
             || (self.was_unclaimed && self.has_met_older)
@@ -130,7 +131,14 @@ impl Run {
         let is_retried_twice = self.air_gap.is_some()
             && message.lacks_row
             && message.fates[reader as usize].was_parked;
+        // An inbox keeps two groups apart. Only the log can tell it that the other has had a message.
+        let fate = &message.fates[reader as usize];
+        let is_for_both = self.plan.division.is_some()
+            && fate.handled_by.as_ref() != Some(group)
+            && (fate.is_unattributed
+                || ((fate.moves > 1 || message.has_met_older) && message.has_met_new_run));
         let may_repeat = message.may_repeat(reader, group)
+            || is_for_both
             || is_retried_twice
             || ((has_left_queue || is_copied_again) && reader.inbox().is_none());
         self.ensure(may_repeat, Oracle::Once, || format!("{group} books {number} again: {state}"));
@@ -174,7 +182,14 @@ impl Run {
         self.settle(60);
         let to = self.plan.group(Reader::Office);
         let from = groups(Reader::Office).into_iter().find(|group| *group != to).unwrap();
-        self.tell_outbox(|outbox| outbox.order(&Order::Move { from: from.clone(), to }));
+        self.tell_outbox(|outbox| {
+            outbox.order(&Order::Move { from: from.clone(), to: to.clone() })
+        });
+        if self.plan.division.is_some() {
+            self.tell_outbox(|outbox| {
+                outbox.order(&Order::Move { from: to.clone(), to: from.clone() })
+            });
+        }
         self.idle(1, SECOND);
         if self.air_gap.is_some() {
             Reader::ALL.into_iter().for_each(|reader| self.retry(reader, CARRIER..CARRIER + 1));
@@ -184,9 +199,16 @@ impl Run {
         self.settle(60);
         self.check_messages();
         self.check_order();
-        if self.messages.iter().any(|message| message.lacks_row) {
-            // Those that are in no log wait for the former name until they are dropped.
+        self.check_carried();
+        let keeps_orphans = self.plan.division.is_some() && self.air_gap.is_some();
+        let is_rowless = |one: &Message| one.lacks_row || (keeps_orphans && one.has_met_new_run);
+        if self.messages.iter().any(is_rowless) {
+            // Those that are in no log, or no longer, wait for their former group until they are dropped.
             self.drop_messages(self.leader, &from, true);
+            if self.plan.division.is_some() {
+                self.drop_messages(self.leader, &to, true);
+                self.idle(20, SECOND);
+            }
         }
 
         self.idle(1, WEEK * 2);
@@ -333,8 +355,9 @@ impl Run {
     fn check_waiting(&mut self, reader: Reader) {
         // As in 0.3, refused messages that are in no log can use up the window of their queue.
         let is_clogged = self.messages.iter().enumerate().any(|(number, message)| {
+            let has_moved = message.fates[reader as usize].moves % 2 == 1;
             message.lacks_row
-                && !self.plan.takes(reader, message.subject)
+                && (has_moved || !self.plan.takes(reader, message.subject))
                 && self.is_queued(number, reader)
         });
         // Copies for a bundle keep their space until they are confirmed.
@@ -343,7 +366,8 @@ impl Run {
             let fate = &message.fates[reader as usize];
             let waits = fate.is_open() && fate.state.as_deref() != Some("parked");
             // A copy can wait for a group of which the restored log has never heard, until an operator moves it.
-            let needs_move = fate.is_forgotten && message.has_met_older && reader == Reader::Office;
+            let needs_move = fate.is_unattributed
+                || (fate.is_forgotten && message.has_met_older && reader == Reader::Office);
             waits && !needs_move && !is_clogged && self.plan.takes(reader, message.subject)
         });
         let status = self.status(self.leader);
@@ -375,6 +399,8 @@ impl Run {
 
     fn check_order(&mut self) {
         for reader in Reader::ALL {
+            let was_restored = self.receiver.was_restored[reader as usize]
+                || self.messages.iter().any(|message| message.is_from_backup);
             let mut seen = BTreeSet::new();
             let mut last = BTreeMap::new();
             for number in self.receiver.booked(reader).into_iter().filter(|it| seen.insert(*it)) {
@@ -387,8 +413,7 @@ impl Run {
                 // Without an envelope, an inbox can't tell that it is behind, and takes a newer message.
                 let highest = if fate.was_taken_back { *of_checked } else { *of_all };
                 // A copy that has outlived the run of its log leaves without regard to the rows.
-                let is_apart = message.lacks_row
-                    && (fate.was_resubscribed || self.receiver.was_restored[reader as usize]);
+                let is_apart = message.lacks_row && (fate.was_resubscribed || was_restored);
                 if !fate.came_as_leftover && !is_apart {
                     *of_all = number.max(*of_all);
                 }
@@ -401,6 +426,21 @@ impl Run {
                 }
             }
         }
+    }
+
+    /// Checks that the office keeps no copy that its sender has handed to another group.
+    fn check_carried(&mut self) {
+        let disk = &self.senders[CARRIER].disk;
+        let left = disk.copies.keys().filter_map(|sequence| disk.number(*sequence)).find(|it| {
+            let message = &self.messages[*it];
+            let fate = &message.fates[Reader::Office as usize];
+            // Only the node that has withdrawn a copy recalls it, and a crash or a restore can make it forget that.
+            let may_stay = message.has_met_new_run || message.is_from_backup || message.lacks_row;
+            // A copy that the line has confirmed meanwhile was never withdrawn.
+            let has_line = self.air_gap.as_ref().is_some_and(|gap| gap.has_line);
+            !may_stay && !has_line && !fate.has_expired && !fate.may_be_dropped
+        });
+        self.ensure(left.is_none(), Oracle::Drained, || format!("the office keeps {left:?}"));
     }
 
     fn check_bounds(&mut self) {

@@ -117,6 +117,7 @@ impl Sender {
 impl Run {
     pub(crate) fn open_log(&mut self) {
         self.messages.iter_mut().for_each(|message| message.has_met_new_run = true);
+        self.find_unattributed();
         let sender = &mut self.senders[self.leader];
         if self.on_node.is_some() {
             let Ok(providers) = logged_providers(&sender.disk);

@@ -117,6 +117,11 @@ impl Run {
             {
                 self.restart_sender(self.leader);
             }
+            Step::Resubscribe | Step::Rename | Step::Move | Step::Replay
+                if self.plan.division.is_some() =>
+            {
+                self.divide()
+            }
             Step::Sell => self.sell(1..4, 0, true),
             Step::SellMany => self.sell(20..300, 0, true),
             Step::SellPoison => self.sell(1..2, 6, true),
@@ -251,6 +256,7 @@ impl Run {
             message.has_met_older |= self.older.is_some();
         }
         self.observe();
+        self.find_unattributed();
 
         // The log may no longer know a name under which the office has had these.
         let names = if self.plan.was_renamed {
@@ -293,6 +299,21 @@ impl Run {
         self.subscribe(Reader::Office, Takes::All);
         // Beside other subscribers, a new name that arrives together with a typo looks like a removal.
         self.order(&Order::Record);
+    }
+
+    /// Divides the subjects anew between the office's groups. One without any is removed.
+    fn divide(&mut self) {
+        let division = SUBJECTS.map(|_| self.rng.random_range(0..2));
+        self.note(format!(
+            "the subjects go to {:?}",
+            division.map(|it| Reader::Office.groups()[it])
+        ));
+        let before = self.plan.division.replace(division).unwrap();
+        for Message { subject, fates, .. } in &mut self.messages {
+            fates[Reader::Office as usize].moves +=
+                usize::from(before[*subject] != division[*subject]);
+        }
+        self.rename();
     }
 
     fn add_warehouse(&mut self) {

@@ -345,6 +345,27 @@ async fn books_restored_to_before_a_rename_catch_up_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn books_restored_to_before_two_groups_swapped_subjects_catch_up_in_order() {
+    let mesh = TestMesh::new().await;
+    let divided = |own: &str, other: &str| {
+        with_auditor("audit", other, "").with(SUBSCRIPTION, &SUBSCRIPTION.replace("sales.>", own))
+    };
+    let node = alone(&mesh, mesh.node("shop"), divided("sales.a", "sales.b")).await;
+    let backup = sell_around_a_backup(&mesh, [&node, &node], &["b"]).await;
+    publish(&node, "sales.b", &book("x")).await;
+    becomes(&node, BOOKS, BOOKED, "a b x").await;
+    node.apply(&divided("sales.b", "sales.a").write(&mesh, "chain.toml").await).await.ok();
+    sell(&node, &["c"]).await;
+    publish(&node, "sales.b", &book("y")).await;
+
+    let by_subject = "SELECT group_concat(what, ' ' ORDER BY what >= 'x', rowid) FROM booked";
+    becomes(&node, BOOKS, by_subject, "a b c x y").await;
+    all_handled(&node).await;
+    node.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
+    becomes(&node, BOOKS, by_subject, "a b c x y").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_books_of_a_site_catch_up_after_a_rename_without_a_sale() {
     let mesh = TestMesh::new().await;
     let named = |group: &str| {

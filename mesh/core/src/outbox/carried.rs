@@ -17,6 +17,7 @@ mod gap;
 mod given_up;
 mod packing;
 mod position;
+mod recall;
 mod taking;
 mod withheld;
 
@@ -31,11 +32,13 @@ use wattle_contracts::record::Retries;
 use wattle_contracts::wire;
 
 pub use self::batch::{Batch, BatchError, CarriedMessage, Pass};
-pub(super) use self::confirming::is_parked_across_gap;
+pub(super) use self::confirming::{PARKED_FOR_FORMER_GROUP, is_parked_across_gap};
 pub use self::gap::Gap;
 use self::given_up::GivenUp;
 pub(super) use self::given_up::Unhandled;
 pub use self::packing::{Draft, PackRequest, Packing};
+use self::recall::Withdrawn;
+use self::taking::Taking;
 pub use self::taking::{Intake, IntakeProblem};
 use self::withheld::Runs;
 pub use self::withheld::Withheld;
@@ -106,8 +109,11 @@ pub(super) struct Carried {
     pub(super) crossings: BTreeMap<QueueKey, Crossing>,
     custody: BTreeMap<Stream, Custody>,
     given_up: BTreeMap<Stream, GivenUp>,
-    /// The intakes that are being stored, with the new sequences.
-    taking: BTreeMap<Stream, (Custody, Vec<u64>)>,
+    withdrawn: BTreeMap<QueueKey, Withdrawn>,
+    /// The deletions of the messages that frames have [recalled](recall) since the last step.
+    pub(super) recalled: Vec<Action>,
+    /// The intakes that are being stored.
+    taking: BTreeMap<Stream, Taking>,
 }
 
 /// The progress of a queue across a gap.
@@ -138,6 +144,9 @@ struct Custody {
     /// The lower sequences that it has not taken, because the sender has [`withheld`] them.
     #[serde(skip)]
     holes: Runs,
+    /// Those that it has taken, and deleted upon a [`recall`].
+    #[serde(skip)]
+    recalled: Runs,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -146,8 +155,10 @@ enum Row {
     Custody(Stream, Custody),
     /// A node of 0.3 skips it.
     GivenUp(Stream, GivenUp),
-    /// A node that can still return to 0.3 keeps no holes.
-    CustodyWithHoles(Stream, Custody, Runs),
+    /// With the holes and the recalled messages. A node that can still return to 0.3 keeps neither.
+    CustodyWithHoles(Stream, Custody, Runs, Runs),
+    /// A node of 0.3 skips it.
+    Withdrawn(QueueKey, Withdrawn),
 }
 
 impl fmt::Display for Stream {
@@ -162,6 +173,14 @@ impl Stream {
     }
 }
 
+/// The part of a stored key that names the queue.
+impl fmt::Display for QueueKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let origin = self.origin.map(|node| node.to_string()).unwrap_or_default();
+        write!(f, "{} {origin}", self.group)
+    }
+}
+
 impl QueueKey {
     pub(super) fn own(group: Group) -> Self {
         Self { group, origin: None }
@@ -173,10 +192,9 @@ impl QueueKey {
     }
 
     fn row(&self, crossing: Option<&Crossing>) -> Action {
-        let origin = self.origin.map(|node| node.to_string()).unwrap_or_default();
         let row = crossing.map(|crossing| Row::Crossing(self.clone(), crossing.clone()));
         let value = row.and_then(|row| wire::encode(&row).ok());
-        Action::Save(StreamRow { key: format!("queue {} {origin}", self.group), value })
+        Action::Save(StreamRow { key: format!("queue {self}"), value })
     }
 }
 
@@ -257,6 +275,7 @@ impl Carried {
             _ => None,
         });
         let last = sequences.max();
+        last.into_iter().for_each(|last| self.spare_up_to(key, last));
         if last.is_some() && self.gaps.contains_key(key) {
             self.update(key, actions, |crossing| crossing.dropped = crossing.dropped.max(last));
         }
@@ -304,10 +323,11 @@ impl Outbox {
         for row in values.into_iter().filter_map(|value| wire::decode(value.as_ref()).ok()) {
             match row {
                 Row::Custody(stream, custody) => _ = self.carried.custody.insert(stream, custody),
-                Row::CustodyWithHoles(stream, custody, holes) => {
-                    self.carried.custody.insert(stream, Custody { holes, ..custody });
+                Row::CustodyWithHoles(stream, custody, holes, recalled) => {
+                    self.carried.custody.insert(stream, Custody { holes, recalled, ..custody });
                 }
                 Row::GivenUp(stream, all) => _ = self.carried.given_up.insert(stream, all),
+                Row::Withdrawn(key, all) => _ = self.carried.withdrawn.insert(key, all),
                 Row::Crossing(key, crossing) => {
                     let queue = self.queues.entry(key.clone()).or_default();
                     if let Some(node) = crossing.node {
@@ -342,6 +362,7 @@ impl Outbox {
     /// Finds the queues whose subscribers are behind a gap. Their providers get space of their own.
     pub(super) fn find_gaps(&mut self, reach: &impl Reach, actions: &mut Vec<Action>) {
         let carried = &mut self.carried;
+        carried.save_withdrawals(actions);
         carried.gaps.clear();
         for (key, queue) in &self.queues {
             let is_used = queue.accounts().next().is_some();

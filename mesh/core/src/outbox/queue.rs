@@ -148,6 +148,7 @@ impl Queue {
     /// Drops a message that was never on disk.
     pub(super) fn forget(&mut self, sequence: u64, next: u64) {
         self.leave_lane(sequence);
+        self.doubt.remove(&sequence);
         self.remove(sequence, next);
     }
 

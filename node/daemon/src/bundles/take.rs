@@ -183,6 +183,18 @@ impl Bundles {
             }
         }
         self.state.wake_scheduler();
+
+        exchange.take_inventory(index, inventory, review.declined.clone());
+        let one_way = index.is_one_way.then_some(Duration::ZERO);
+        // The records may give messages to another group, which must get none that the inventory shows as handled or parked.
+        let may_reroute = records.current.iter().any(|record| !record.is_node_report());
+        if let Some(cargo) = self.cargo_of(CargoKind::MESSAGES).filter(|_| may_reroute) {
+            let turn = self.turn(route, &exchange, cargo.kind(), one_way);
+            if !turn.known.theirs.is_empty() {
+                self.wait(self.confirm(cargo, &turn))?;
+            }
+        }
+
         self.take_records(records, &mut tally)?;
         if review.is_from_future {
             let now = WallClock::default().now();
@@ -201,14 +213,12 @@ impl Bundles {
             tally.warnings.extend(self.certificate_warnings(route));
         }
 
-        let away = inventory.away.iter().map(|node| self.name_of(*node));
+        let away = exchange.their_absent_nodes().iter().map(|node| self.name_of(*node));
         tally.warnings.extend(
             away.map(|node| format!("it has nothing from the node {node}, which was away")),
         );
 
-        exchange.take_inventory(index, inventory, review.declined.clone());
         self.wait(self.gather(route, &mut exchange))?;
-        let one_way = index.is_one_way.then_some(Duration::ZERO);
         for cargo in &self.cargo {
             let turn = self.turn(route, &exchange, cargo.kind(), one_way);
             for section in index.sections_of(cargo.kind()) {

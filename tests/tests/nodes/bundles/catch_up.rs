@@ -1,8 +1,8 @@
 //! Inboxes that are restored, and catch up by stick.
 
-use wattle_tests::TestMesh;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode};
 
 use super::messages::{BOOKED, MANIFEST, becomes, book, waits};
 use super::{Gap, bundle, count, node_of};
@@ -139,6 +139,43 @@ async fn a_renamed_group_books_once_through_restores_and_a_replay_by_stick() {
         gap.office.verb(["store", "restore", file, "chain/books", "--replace"]).await.ok();
         carry_until(&gap, "1 2 3 4").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rename_by_stick_repeats_nothing_and_leaves_no_copy_of_a_parked_message() {
+    // Without an inbox, the books would show any repeat.
+    let named = |group: &str| {
+        ManifestText::new(MANIFEST)
+            .with("group = \"books\"", &format!("group = \"{group}\""))
+            .with("inbox = \"books\"", "attempts = 1")
+    };
+    let parked_for = async |node: &TestNode, group: &str, count: usize| {
+        eventually(&format!("{count} are parked for {group}"), PATIENCE, async || {
+            let listed = node.verb(["message", "outbox", "parked", "--here"]).await.ok();
+            holds(listed.lines().filter(|it| it.starts_with(group)).count() == count, listed)
+        })
+        .await;
+    };
+    let gap = ship_and_office(named("books")).await;
+    let poison = "\"begin; publish sales INSERT INTO booked SELECT * FROM fixed; commit\"";
+    gap.ship.call("chain/till", "run", poison).await.unwrap();
+    sell_at(&gap, "chain/till", "1").await;
+    waits(&gap.ship, "chain/books", 2, "hq").await;
+    gap.trip().await;
+    becomes(&gap.office, "chain/books", BOOKED, "1").await;
+    parked_for(&gap.office, "chain/books", 1).await;
+
+    // One bundle brings the ship both results, and the new name.
+    gap.office.verb(["sql", "chain/books", "CREATE TABLE fixed AS SELECT '2'"]).await.ok();
+    gap.office.apply(&named("ledger").write(&gap.mesh, "chain.toml").await).await.ok();
+    carry_until(&gap, "1").await;
+    parked_for(&gap.ship, "chain/ledger", 1).await;
+    sell_at(&gap, "chain/till", "3").await;
+    carry_until(&gap, "1 3").await;
+    parked_for(&gap.office, "chain/", 0).await;
+
+    gap.ship.verb(["message", "outbox", "retry", "chain/ledger", "--here"]).await.ok();
+    carry_until(&gap, "1 2 3").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

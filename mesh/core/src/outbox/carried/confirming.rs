@@ -18,6 +18,13 @@ const LOST_WHILE_PARKED: &str =
 const WITHHELD_BEFORE_RESTORE: &str = "it was set aside before its sender was restored, and later messages have crossed the \
      air gap without it: retry or drop it here";
 
+/// The reason of a message in the last run of a full list of holes, which also covers handled ones.
+const IN_DOUBT: &str = "too many messages were set aside across the air gap to tell whether this one was handled: check \
+     that, then retry or drop it here";
+
+/// The reason of a message that was parked across the gap until another group took its subject.
+pub(in crate::outbox) const PARKED_FOR_FORMER_GROUP: &str = "it was parked across the air gap, for the group that had its subject before: retry or drop it here";
+
 /// The result of one message, according to an inventory.
 enum Verdict {
     /// It has left the queues over there, for this reason unless it was handled.
@@ -51,14 +58,20 @@ fn judge_waiting(
 
     let settling = || covering().filter(|(_, at)| at.has_settled(sequence));
     if settling().next().is_some() && covering().all(|(_, at)| is_hole(at)) {
-        return Some(Verdict::Withheld);
+        let is_certain = covering().all(|(_, at)| at.has_skipped(sequence));
+        return Some(if is_certain { Verdict::Withheld } else { Verdict::Parked(IN_DOUBT.into()) });
     }
     let results = settling().filter(|(_, at)| !is_hole(at));
     results.map(|(_, at)| at.why_unhandled(sequence)).reduce(Option::and).map(Verdict::Done)
 }
 
-/// The verdict on a message that is parked here for the reason `why`.
-fn judge_parked(positions: &[(NodeId, Position)], sequence: u64, why: &str) -> Option<Verdict> {
+/// The verdict on a message that is parked here for the reason `why`. One that `is_from_backup` may have been recalled since.
+fn judge_parked(
+    positions: &[(NodeId, Position)],
+    sequence: u64,
+    why: &str,
+    is_from_backup: bool,
+) -> Option<Verdict> {
     if why == LOST_WHILE_PARKED {
         // If a node lists it again, the earlier inventory was only outdated.
         let (on, _) = positions.iter().find(|(_, at)| at.parked.contains(&sequence))?;
@@ -68,8 +81,10 @@ fn judge_parked(positions: &[(NodeId, Position)], sequence: u64, why: &str) -> O
     let (_, at) = positions.iter().find(|(on, _)| why == parked_on(*on))?;
     if at.parked.contains(&sequence) {
         None
-    } else if !at.has_taken(sequence) || at.holes().contains_exactly(sequence) {
+    } else if !at.has_taken(sequence) || at.has_skipped(sequence) {
         Some(Verdict::Parked(LOST_WHILE_PARKED.into()))
+    } else if at.holes().contains(sequence) || (is_from_backup && at.may_have_skipped(sequence)) {
+        at.has_settled(sequence).then(|| Verdict::Parked(IN_DOUBT.into()))
     } else {
         at.has_settled(sequence).then(|| Verdict::Done(at.why_unhandled(sequence)))
     }
@@ -113,14 +128,17 @@ impl Outbox {
         let Some(queue) = self.queues.get(key) else { return Vec::new() };
         // An inbox that lacks a message says so in its answer, and then gets it without a command.
         let is_checked = self.checked_by_inbox(&key.group, theirs);
+        let is_from_backup = |own: u64| Epoch::of(own) != Epoch::of(self.next);
         let judge = |own: u64| {
             let sequence = self.carried.in_stream(own);
-            // Only a restore of this node, or of the publisher, lets a withheld message wait again.
+            // Only a restore of this node, or of the publisher, lets a withheld message wait again. A crash can
+            // undo the withdrawal of a recalled one.
             let is_hole = |at: &Position| {
-                if Epoch::of(own) == Epoch::of(self.next) {
-                    key.origin.is_some() && at.holes().contains_exactly(sequence)
+                if !is_from_backup(own) {
+                    (key.origin.is_some() && at.holes().contains(sequence))
+                        || at.recalled().contains_exactly(sequence)
                 } else {
-                    at.holes().contains(sequence) && !is_checked(own)
+                    at.may_have_skipped(sequence) && !is_checked(own)
                 }
             };
             Some((own, judge_waiting(positions, sequence, is_hole)?))
@@ -128,7 +146,10 @@ impl Outbox {
         let waiting =
             queue.sequences().filter(|own| queue.attempts(*own).is_some()).filter_map(judge);
         let parked = queue.parked().filter_map(|(own, _, why)| {
-            Some((own, judge_parked(positions, self.carried.in_stream(own), why)?))
+            Some((
+                own,
+                judge_parked(positions, self.carried.in_stream(own), why, is_from_backup(own))?,
+            ))
         });
         waiting.chain(parked).collect()
     }

@@ -132,7 +132,7 @@ impl Outbox {
                 value: Some(wire::encode(&Row::GivenUp(stream, given_up)).ok()?),
             })
         };
-        streams.into_iter().filter_map(row).collect()
+        streams.into_iter().filter_map(row).chain(carried.unsaved_withdrawals()).collect()
     }
 }
 

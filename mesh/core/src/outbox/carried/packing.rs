@@ -11,7 +11,7 @@ use wattle_contracts::message::MAX_BODY;
 
 use super::batch::fits;
 use super::position::Position;
-use super::{Batch, CarriedMessage, Pass, QueueKey, is_parked_across_gap};
+use super::{Batch, CarriedMessage, Pass, QueueKey, Withheld, is_parked_across_gap};
 use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, Unfit, cost};
 
 /// Size in bytes, with the overhead of its messages, at which a frame ends. A size limit cuts between frames.
@@ -47,7 +47,7 @@ struct Rest {
     key: QueueKey,
     /// The next frame, without messages.
     head: Batch,
-    /// The first and the last of this node's sequences; `None` if it only reports a loss.
+    /// The first and the last of this node's sequences; `None` if it only reports a loss, or recalls.
     bounds: Option<(u64, u64)>,
     /// Whether the other end has holes, and so must also hear that nothing is withheld.
     has_holes: bool,
@@ -99,8 +99,18 @@ impl Outbox {
 
         // Without answers, nothing is confirmed, and this node would never learn that a hole is left.
         let names_withheld = request.one_way.is_none() && reach.all_read_envelopes();
-        let rests =
+        let mut rests: VecDeque<Rest> =
             keys.into_iter().filter_map(|key| self.rest_of(key, request, names_withheld)).collect();
+
+        // No position ever shows the end of a copy that has not arrived, so only a bundle with other frames recalls it.
+        let has_frames = !rests.is_empty();
+        for key in self.carried.withdrawn.keys().filter(|_| names_withheld) {
+            let may_have_come =
+                has_frames && reach.gap(&key.group).is_some_and(|gap| gap.site == *request.site);
+            if let Some(recall) = self.recall_of(key, request, may_have_come) {
+                rests.push_front(recall);
+            }
+        }
         Packing { rests, is_one_way: request.one_way.is_some(), previous: None }
     }
 
@@ -157,8 +167,6 @@ impl Outbox {
         let parked = queue.parked().filter(|(.., why)| is_parked_across_gap(why));
         let parked =
             parked.filter(|_| request.one_way.is_none()).map(|(own, ..)| carried.in_stream(own));
-        let first = lacking.map(|(first, _)| carried.in_stream(first));
-        let parked = parked.filter(|sequence| first.is_none_or(|first| *sequence < first));
         let after =
             after.max(parked.filter(|it| positions.iter().all(|(_, at)| at.has_taken(*it))).max());
         // A loss is reported even if no message follows it, once nothing below it can still come.
@@ -167,23 +175,45 @@ impl Outbox {
                 && !positions.iter().any(|(_, at)| at.has_taken(*last))
         });
         let last = lacking.map(|(_, last)| last).or(unreported)?;
+        let head = self.empty_frame(&key, request, last)?;
+        let has_holes = positions.iter().any(|(_, at)| !at.holes().is_empty());
+        let withheld = names_withheld.then(|| self.withheld(&key, head.pass.last));
+        let head = Batch { after, dropped, withheld, ..head };
+        Some(Rest { key, head, bounds: lacking, has_holes })
+    }
+
+    /// The frame that [recalls](super::recall) copies of a queue, if the other end may have any.
+    fn recall_of(
+        &self,
+        key: &QueueKey,
+        request: PackRequest<'_>,
+        may_have_come: bool,
+    ) -> Option<Rest> {
+        let positions = Position::all_of(&key.stream(request.me), request.theirs);
+        let recalled = self.to_recall(key, &positions, may_have_come);
+        let mut head = self.empty_frame(key, request, recalled.last()?.1)?;
+        head.withheld = Some(Withheld::recalling(recalled));
+        Some(Rest { key: key.clone(), head, bounds: None, has_holes: false })
+    }
+
+    /// A frame of a queue, whose pass covers this node's own messages up to `last`.
+    fn empty_frame(&self, key: &QueueKey, request: PackRequest<'_>, last: u64) -> Option<Batch> {
+        let custody = self.carried.custody_of(key);
         let pass = match key.origin {
             Some(_) => custody?.pass.clone(),
             None => Pass::issue(request.key, &key.group, last),
         };
-        let has_holes = positions.iter().any(|(_, at)| !at.holes().is_empty());
-        let withheld = names_withheld.then(|| self.withheld(&key, pass.last));
-        let head = Batch {
+        let node = self.queues.get(key).and_then(|queue| queue.node());
+        Some(Batch {
             signer: NodeId::from_bytes(request.key.public()),
-            stream,
+            stream: key.stream(request.me),
             pass,
-            after,
-            dropped,
-            node: queue.node().or(custody.and_then(|custody| custody.node)),
+            after: None,
+            dropped: None,
+            node: node.or(custody.and_then(|custody| custody.node)),
             messages: Vec::new(),
-            withheld,
-        };
-        Some(Rest { key, head, bounds: lacking, has_holes })
+            withheld: None,
+        })
     }
 
     /// The next frame. The driver calls it once the previous one is in the bundle, and passes the result to
@@ -266,7 +296,7 @@ impl Outbox {
             head.after = batch.messages.last().map(|last| last.sequence).or(head.after);
             head.withheld.clone_from(&batch.withheld);
         }
-        batch.withheld.take_if(|withheld| withheld.sequences.is_empty() && !has_holes);
+        batch.withheld.take_if(|withheld| withheld.is_empty() && !has_holes);
         batch
     }
 }

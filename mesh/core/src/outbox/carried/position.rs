@@ -1,6 +1,7 @@
 //! The positions of streams in an inventory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::{CargoKind, Holding};
@@ -38,6 +39,7 @@ struct Details {
     /// fails or has lost its subscriber would keep all later messages in their publisher's outbox.
     passed: Vec<(u64, u64)>,
     holes: Runs,
+    recalled: Runs,
 }
 
 impl Position {
@@ -58,8 +60,8 @@ impl Position {
 
     fn encode(&self) -> Option<Vec<u8>> {
         let mut bytes = wire::encode(self).ok()?;
-        let Details { given_up, passed, holes } = &self.details;
-        if !given_up.is_empty() || !passed.is_empty() || !holes.is_empty() {
+        let Details { given_up, passed, holes, recalled } = &self.details;
+        if !given_up.is_empty() || !passed.is_empty() || !holes.is_empty() || !recalled.is_empty() {
             bytes.extend(wire::encode(&self.details).ok()?);
         }
         Some(bytes)
@@ -74,6 +76,21 @@ impl Position {
         &self.details.holes
     }
 
+    /// Whether it has passed over `sequence` for certain: that is a hole, or was recalled.
+    pub(super) fn has_skipped(&self, sequence: u64) -> bool {
+        self.holes().contains_exactly(sequence) || self.details.recalled.contains_exactly(sequence)
+    }
+
+    /// Whether it may have done so. A full list also covers handled messages.
+    pub(super) fn may_have_skipped(&self, sequence: u64) -> bool {
+        self.holes().contains(sequence) || self.details.recalled.contains(sequence)
+    }
+
+    /// See [`Custody::recalled`].
+    pub(super) fn recalled(&self) -> &Runs {
+        &self.details.recalled
+    }
+
     /// The reason why a message that it has settled was not handled.
     pub(super) fn why_unhandled(&self, sequence: u64) -> Option<Unhandled> {
         self.details.given_up.get(sequence)
@@ -82,10 +99,23 @@ impl Position {
     pub(super) fn has_settled(&self, sequence: u64) -> bool {
         let is_below =
             |(taken, floor): &(u64, u64)| is_covered([*taken], sequence) && sequence < *floor;
+        (self.epochs.iter().any(is_below) || self.has_passed(sequence..=sequence))
+            && !self.parked.contains(&sequence)
+    }
+
+    /// Whether one of `sequences`, which are of one epoch, may be waiting or parked.
+    pub(super) fn may_hold(&self, sequences: &RangeInclusive<u64>) -> bool {
+        let may_wait = |(taken, floor): &(u64, u64)| {
+            let open = *floor.max(sequences.start())..=*taken.min(sequences.end());
+            !open.is_empty() && !self.has_passed(open)
+        };
+        self.epochs.iter().any(may_wait) || self.parked.range(sequences.clone()).next().is_some()
+    }
+
+    fn has_passed(&self, sequences: RangeInclusive<u64>) -> bool {
         let passed = &self.details.passed;
-        let run = passed.get(passed.partition_point(|(_, last)| *last < sequence));
-        let is_passed = run.is_some_and(|(first, _)| *first <= sequence);
-        (self.epochs.iter().any(is_below) || is_passed) && !self.parked.contains(&sequence)
+        let run = passed.get(passed.partition_point(|(_, last)| last < sequences.end()));
+        run.is_some_and(|(first, _)| first <= sequences.start())
     }
 }
 
@@ -131,7 +161,12 @@ impl Outbox {
         let given_up = self.carried.given_up.get(stream).cloned().unwrap_or_default();
         let mut passed = queue.map(|queue| self.passed_in(queue, custody)).unwrap_or_default();
         passed.retain(|(_, last)| unlisted.first().is_none_or(|first| last < first));
-        let details = Details { given_up, passed, holes: custody.holes.clone() };
+        let details = Details {
+            given_up,
+            passed,
+            holes: custody.holes.clone(),
+            recalled: custody.recalled.clone(),
+        };
         Position { epochs, parked, node: queue.and_then(|queue| queue.node()), details }
     }
 

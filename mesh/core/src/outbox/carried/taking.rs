@@ -23,6 +23,15 @@ pub struct Intake {
     pub problems: Vec<IntakeProblem>,
 }
 
+/// The changes that take effect once an [`Intake`] is on disk.
+#[derive(Debug)]
+pub(super) struct Taking {
+    custody: Custody,
+    /// This node's sequences of the new messages, and of those that the frame recalls.
+    new: Vec<u64>,
+    recalled: Vec<u64>,
+}
+
 /// Messages of a stream that did not arrive, or were not taken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IntakeProblem {
@@ -60,18 +69,27 @@ pub enum IntakeProblem {
     Busy(Group),
 }
 
+fn custody_key(stream: &Stream) -> String {
+    format!("stream {stream}")
+}
+
 impl Custody {
     pub(super) fn has(&self, sequence: u64) -> bool {
         is_covered(self.taken.iter().copied(), sequence)
     }
 
     fn row(&self, stream: &Stream) -> StreamRow {
-        let row = if self.holes.is_empty() {
+        let row = if self.holes.is_empty() && self.recalled.is_empty() {
             Row::Custody(stream.clone(), self.clone())
         } else {
-            Row::CustodyWithHoles(stream.clone(), self.clone(), self.holes.clone())
+            Row::CustodyWithHoles(
+                stream.clone(),
+                self.clone(),
+                self.holes.clone(),
+                self.recalled.clone(),
+            )
         };
-        StreamRow { key: format!("stream {stream}"), value: wire::encode(&row).ok() }
+        StreamRow { key: custody_key(stream), value: wire::encode(&row).ok() }
     }
 
     fn add(&mut self, sequence: u64) {
@@ -95,10 +113,15 @@ impl Outbox {
         let Batch { stream, pass, after, dropped, node, messages, withheld, .. } = batch;
         let (group, publisher) = (stream.group.clone(), stream.publisher);
         let known = self.carried.custody.get(&stream).cloned();
-        if router.subscriptions.placement(&group).is_none() {
+        let is_recall = messages.is_empty() && after.is_none() && dropped.is_none();
+        if router.subscriptions.placement(&group).is_none() && !is_recall {
             return Err(IntakeProblem::UnknownGroup(group));
         } else if self.carried.taking.contains_key(&stream) {
             return Err(IntakeProblem::Busy(group));
+        } else if known.is_none() && is_recall {
+            // An empty position would make the sender repeat what another node has taken.
+            let row = StreamRow { key: custody_key(&stream), value: None };
+            return Ok(Intake { stream, messages: Vec::new(), row, problems: Vec::new() });
         } else if known.is_none() && self.carried.custody.len() >= MAX_STREAMS {
             return Err(IntakeProblem::Full(group));
         }
@@ -113,6 +136,7 @@ impl Outbox {
                 node,
                 dropped: None,
                 holes: Runs::default(),
+                recalled: Runs::default(),
             },
         };
         let before = custody.taken.clone();
@@ -150,13 +174,18 @@ impl Outbox {
                 new.push(queued);
             }
         }
+        let mut recalled = Vec::new();
         if let Some(withheld) = &withheld {
+            for (own, sequence) in self.held_of(&stream, &withheld.recalled) {
+                recalled.push(own);
+                custody.recalled.insert(sequence);
+            }
             custody.note_withheld(withheld, &before, new.iter().map(|(.., it)| it.sequence));
         }
 
         let row = custody.row(&stream);
         let sequences = new.iter().map(|(sequence, ..)| *sequence).collect();
-        self.carried.taking.insert(stream.clone(), (custody, sequences));
+        self.carried.taking.insert(stream.clone(), Taking { custody, new: sequences, recalled });
         Ok(Intake { stream, messages: new, row, problems })
     }
 
@@ -200,11 +229,14 @@ impl Outbox {
 
     /// Reports whether an [`Intake`] has reached the disk. If not, its messages are dropped.
     pub fn taken(&mut self, stream: &Stream, on_disk: bool) {
-        let Some((custody, sequences)) = self.carried.taking.remove(stream) else { return };
+        let Some(Taking { custody, new, recalled }) = self.carried.taking.remove(stream) else {
+            return;
+        };
         if on_disk {
             self.carried.custody.insert(stream.clone(), custody);
+            recalled.into_iter().for_each(|own| self.recall(&stream.group, own));
         }
-        sequences.into_iter().for_each(|sequence| self.written(sequence, on_disk));
+        new.into_iter().for_each(|sequence| self.written(sequence, on_disk));
     }
 
     /// Number of messages from bundles that wait for a subscriber on this side of the gap.

@@ -22,11 +22,23 @@ const MAX_RUNS: usize = 256;
 pub(super) struct Runs(RangeInclusiveSet<u64>);
 
 /// The sequences of the unhandled messages that a sender does not pack.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Withheld {
     pub(super) sequences: Runs,
     /// A sequence of the epoch for which they are complete. A restored sender knows only a part of the earlier ones.
     complete_in: u64,
+    /// The first and the last sequence of each run that it [takes back](super::recall). Such a frame has nothing else.
+    pub(super) recalled: Vec<(u64, u64)>,
+}
+
+impl Withheld {
+    pub(super) fn recalling(recalled: Vec<(u64, u64)>) -> Self {
+        Self { recalled, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sequences.is_empty() && self.recalled.is_empty()
+    }
 }
 
 impl Runs {
@@ -40,8 +52,13 @@ impl Runs {
 
     /// Like [`Runs::contains`], without a last run that may stand for several.
     pub(super) fn contains_exactly(&self, sequence: u64) -> bool {
+        self.contains(sequence) && sequence <= self.exact_until()
+    }
+
+    /// The last sequence before that run.
+    fn exact_until(&self) -> u64 {
         let joined = self.0.last().filter(|_| self.0.len() == MAX_RUNS);
-        self.contains(sequence) && joined.is_none_or(|joined| sequence < *joined.start())
+        joined.map_or(u64::MAX, |joined| joined.start().saturating_sub(1))
     }
 
     pub(super) fn insert(&mut self, sequence: u64) {
@@ -51,8 +68,9 @@ impl Runs {
 
     /// The parts of the runs that are in `range`.
     fn within(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = RangeInclusive<u64>> {
-        let (first, last) = range.into_inner();
-        let parts = self.0.iter().map(move |run| first.max(*run.start())..=last.min(*run.end()));
+        let (first, last) = range.clone().into_inner();
+        let runs = self.0.overlapping(range);
+        let parts = runs.map(move |run| first.max(*run.start())..=last.min(*run.end()));
         parts.filter(|part| !part.is_empty())
     }
 
@@ -124,17 +142,19 @@ impl Outbox {
                 Withheld {
                     sequences: parked.chain(retried).chain(holes).collect(),
                     complete_in: last,
+                    recalled: Vec::new(),
                 }
             }
             None => Withheld {
                 sequences: parked.chain(self.former_sequences(&key.group)).collect(),
                 complete_in: self.next,
+                recalled: Vec::new(),
             },
         }
     }
 
-    /// Lowers the floor of a delivery from a bundle below the holes and the parked messages of its stream. If the line returns, their
-    /// publisher may send them by itself.
+    /// Lowers the floor of a delivery from a bundle below the holes of its stream, and its parked and recalled messages. If the line
+    /// returns, their publisher may send them by itself.
     pub(super) fn spare_carried(&self, key: &QueueKey, sending: &mut Sending) {
         let carried = &self.carried;
         let Some((queue, custody)) = self.queues.get(key).zip(carried.custody_of(key)) else {
@@ -150,13 +170,18 @@ impl Outbox {
             parked,
             carried.retried_in(key, start..=u64::MAX).next(),
             custody.holes.within(start..=u64::MAX).next().map(|hole| *hole.start()),
+            custody.recalled.within(start..=u64::MAX).next().map(|run| *run.start()),
         ];
         let Some(lowest) = lowest.into_iter().flatten().min() else { return };
 
         *floor = first.min(lowest);
         for (own, envelope) in sending.sequences.iter().zip(&mut sending.envelopes) {
             let sequence = carried.in_stream(*own);
+            // The subscriber's node would have to remember each message of a joined run singly, and for good.
+            let recalled =
+                custody.recalled.within(0..=sequence.min(custody.recalled.exact_until()));
             let unhandled = [
+                recalled.last().map(|run| *run.end()),
                 queue.unhandled_before(*own).map(|before| carried.in_stream(before)),
                 carried.retried_in(key, 0..=sequence).next_back(),
                 custody.holes.within(0..=sequence).last().map(|hole| *hole.end()),

@@ -3,7 +3,7 @@
 //! A delivery notices the loss by itself. A log without new messages *probes* instead: it asks for the heads whenever the
 //! subscriber's nodes or the recorded history of its inbox have changed, and once a day.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rand::Rng;
@@ -13,7 +13,7 @@ use wattle_contracts::wire::reasons::Reason;
 
 use super::carried::IdSet;
 use super::jobs::{Job, Purpose};
-use super::position::{Bookmarks, is_bookmark};
+use super::position::{Bookmarks, Position, is_bookmark};
 use super::store::{Changes, Progress, Row, RowKey, State};
 use super::{Log, LogContext, LogId, LogOutput, RESULT_DELAY, Routes, lacks_subscription};
 use crate::outbox::inbox_entry::inbox_name;
@@ -54,17 +54,15 @@ pub(super) struct CatchUp {
     lacking: Vec<MessageId>,
     /// The messages that the inbox is known to lack, and that the log has not shown yet.
     unseen: IdSet,
-    /// The handled messages for the next question.
-    candidates: Vec<(RowKey, Progress)>,
+    /// The handled messages for the next questions, by the queue that has handled them: its own, or one that has lost their subject.
+    candidates: BTreeMap<Group, Vec<(RowKey, Progress)>>,
     /// The bookmark that the inbox records first. It vouches for all that the inbox is then found to have.
     bookmark: Option<MessageId>,
-    /// The queues of former groups whose heads are yet to be checked. The last one is asked first.
-    formers: Vec<Group>,
     /// Whether it, or one that was abandoned, has found messages to send again.
     has_found: bool,
     can_ask: bool,
-    is_asking: bool,
-    is_asking_former: bool,
+    /// The question whose answer it awaits.
+    asked: Option<FromLog>,
     has_asked_for_marks: bool,
 }
 
@@ -112,6 +110,14 @@ pub(super) fn question(id: LogId, via: &Group, log: FromLog, reach: &dyn Reach) 
     })
 }
 
+/// The running catch-up, if `sent` is its question.
+fn asker<'a>(jobs: &'a mut VecDeque<Job>, sent: &FromLog) -> Option<&'a mut CatchUp> {
+    match &mut jobs.front_mut()?.purpose {
+        Purpose::CatchUp(catch_up) if catch_up.asked.as_ref() == Some(sent) => Some(catch_up),
+        _ => None,
+    }
+}
+
 impl Probe {
     /// Stops the probes for a catch-up. Returns false if one may be under way already.
     pub(super) fn begin(&mut self) -> bool {
@@ -128,6 +134,10 @@ impl Probe {
         self.is_wanted = true;
     }
 
+    fn is_unanswered(&self) -> bool {
+        self.is_wanted || self.is_busy || self.failures > 0
+    }
+
     fn end(&mut self, next: Time) {
         self.is_busy = false;
         self.due = Some(if self.is_wanted { Time::ZERO } else { next });
@@ -141,13 +151,11 @@ impl CatchUp {
             queue,
             unseen: lacking.iter().copied().filter(|head| !is_bookmark(head)).collect(),
             lacking,
-            candidates: Vec::new(),
+            candidates: BTreeMap::new(),
             bookmark: None,
-            formers: Vec::new(),
             has_found: false,
             can_ask: true,
-            is_asking: false,
-            is_asking_former: false,
+            asked: None,
             has_asked_for_marks: false,
         }
     }
@@ -167,67 +175,83 @@ impl CatchUp {
         let is_lost = self.unseen.remove(row.key.id());
         let progress = row.progress.get(&self.queue);
         self.has_found |= progress.is_some_and(|progress| progress.state == State::Again);
-        let handled = progress.filter(|progress| {
-            progress.state == State::Handled && subscriber.position.is_of(&progress.note)
+
+        // The messages that another group has had before this one took their subject must come first. Waiting for that group's
+        // own catch-up would never end if the two have swapped subjects.
+        let has_lost_subject = |queue: &Group| {
+            let subscriptions = cx.routes.router().subscriptions;
+            log.check(row, cx).is_some_and(|it| !subscriptions.takes(queue, &it.subject))
+        };
+        let may_inherit = self.can_ask && progress.is_none();
+        let handled = row.progress.iter().filter(|(queue, progress)| {
+            progress.state == State::Handled
+                && subscriber.position.is_of(&progress.note)
+                && (**queue == self.queue || (may_inherit && has_lost_subject(queue)))
         });
+
         // A message that is sent again has a full lifetime.
         let since = log.clock(cx.time);
-        match handled.map(|progress| (row.key.clone(), Progress { since, ..progress.clone() })) {
-            Some(candidate) if self.can_ask => self.candidates.push(candidate),
-            Some(candidate) if is_lost => self.reopen(candidate, &mut log.changes),
-            _ => {}
+        for (queue, progress) in handled.collect::<Vec<_>>() {
+            let candidate = (row.key.clone(), Progress { since, ..progress.clone() });
+            if self.can_ask {
+                self.candidates.entry(queue.clone()).or_default().push(candidate);
+            } else if is_lost {
+                self.reopen(queue, candidate, &mut log.changes);
+            }
         }
     }
 
-    fn reopen(&mut self, (key, handled): (RowKey, Progress), changes: &mut Changes) {
+    fn reopen(&mut self, queue: &Group, (key, handled): (RowKey, Progress), changes: &mut Changes) {
         self.has_found = true;
         let again = Progress { state: State::Again, note: String::new(), ..handled };
-        changes.set(&key, self.queue.clone(), Some(again));
+        changes.set(&key, queue.clone(), Some(again));
     }
 
     /// Asks if it has enough messages, or has `walked` the whole log. Returns whether it waits for an answer, or `None` if no
     /// node can be asked.
     pub(super) fn asks(
         &mut self,
-        log: &mut Log,
+        log: &Log,
         walked: bool,
         bookmarks: &mut Bookmarks,
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) -> Option<bool> {
-        if self.is_asking {
+        if self.asked.is_some() {
             return Some(true);
         }
 
         let least = if walked { 1 } else { QUESTION_SIZE };
+        let position = &log.subscribers.get(&self.queue)?.position;
+        let own = FromLog {
+            inbox: position.inbox.clone(),
+            question: Some(self.queue.clone()),
+            ..FromLog::default()
+        };
         let about = if self.can_ask && self.bookmark.is_none() {
             self.bookmark = Some(bookmarks.next(&self.queue)?);
-            self.formers =
-                log.subscribers.get(&self.queue)?.position.formers().iter().cloned().collect();
             // The messages of those groups may have come to this queue behind newer ones.
-            self.has_found |= !self.formers.is_empty();
-            FromLog { bookmark: self.bookmark, ..FromLog::default() }
-        } else if let Some(former) = self.formers.last() {
-            // The answer to an earlier probe may be older than the bookmark.
-            log.subscribers.get(former).filter(|one| !one.probe.is_busy)?;
-            out.actions.push(log.probe(former, cx)?);
-            (self.is_asking, self.is_asking_former) = (true, true);
-            return Some(true);
-        } else if self.candidates.len() >= least {
-            let after = self.candidates.iter().map(|(key, _)| key.id()).collect();
-            FromLog { after, ..FromLog::default() }
+            self.has_found |= !position.formers().is_empty();
+            FromLog { bookmark: self.bookmark, ..own }
+        } else if let Some((queue, all)) =
+            self.candidates.iter().find(|(_, all)| all.len() >= least)
+        {
+            let after = all.iter().map(|(key, _)| key.id()).collect();
+            // After a restore of the log, the inbox may have them under this name instead. That also tells the question from a probe.
+            let formerly = (*queue != self.queue).then(|| self.queue.clone()).into_iter().collect();
+            FromLog { after, question: Some(queue.clone()), formerly, ..own }
         } else if walked && !self.has_asked_for_marks {
             // The marks come last: a message that is not in the log by then has one. It is not lost if the inbox still has
             // it under a former name of the group.
             self.has_asked_for_marks = true;
-            let after = log.subscribers.get(&self.queue)?.position.marks().collect();
-            FromLog { after, formerly: log.other_names(&self.queue), ..FromLog::default() }
+            let after = position.marks().collect();
+            FromLog { after, formerly: log.other_names(&self.queue), ..own }
         } else {
             return Some(false);
         };
 
-        out.actions.push(log.question(&self.queue, about, cx)?);
-        self.is_asking = true;
+        out.actions.push(log.question(&self.queue, about.clone(), cx)?);
+        self.asked = Some(about);
         Some(true)
     }
 }
@@ -246,9 +270,9 @@ impl Log {
         self.follow_formers();
     }
 
-    /// Tells each position of the groups that no longer subscribe, and have had the same inbox.
+    /// Tells each position of the other groups that have had the same inbox, and have given up a subject.
     pub(super) fn follow_formers(&mut self) {
-        let is_former = |queue: &Group| !self.history.is_current(&queue.declared());
+        let is_former = |queue: &Group| self.history.has_stopped(&queue.declared());
         let with_heads =
             self.subscribers.iter().filter(|(_, one)| !one.position.heads().is_empty());
         let formers = with_heads.filter(|(queue, _)| is_former(queue));
@@ -256,11 +280,20 @@ impl Log {
             formers.map(|(queue, one)| (queue.clone(), one.position.inbox.clone())).collect();
 
         for (queue, one) in &mut self.subscribers {
-            let own = formers.iter().filter(|(_, inbox)| *inbox == one.position.inbox);
-            let own = own.filter(|_| self.history.is_current(&queue.declared()));
+            let since = self.history.last_subscribed(&queue.declared());
+            let own = formers.iter().filter(|(former, inbox)| {
+                since.is_some() && former.name != queue.name && *inbox == one.position.inbox
+            });
             let own = own.map(|(former, _)| former.clone()).collect();
-            one.has_new_position |= one.position.follow_formers(own);
+            one.has_new_position |= one.position.follow_formers(own, since);
         }
+    }
+
+    /// Whether the inbox at `position` has a gap, or may have one among the messages of a former group.
+    pub(super) fn may_have_gap(&self, position: &Position) -> bool {
+        let mut formers = position.formers().iter().filter_map(|it| self.subscribers.get(it));
+        !position.lost.is_empty()
+            || formers.any(|one| !one.position.lost.is_empty() || one.probe.is_unanswered())
     }
 
     /// Notices that the store of this log was restored, or has another history.
@@ -331,7 +364,7 @@ impl Log {
         // A renamed group names its inbox only with its first message, which may be far off.
         let renamed = self.other_names(queue);
         let sharing = sharing.map(|(other, _)| other);
-        // The others wait for this answer, so a group that is down must not hold it up.
+        // A group that is down must not hold up the answer.
         let serves = |other: &&Group| is_declared(other) && !routes.serving(other).is_empty();
         let serving = sharing.clone().find(serves).cloned();
         serving.or_else(|| sharing.cloned().chain(renamed).find(is_declared))
@@ -339,36 +372,25 @@ impl Log {
 
     /// Asks the inbox of `queue` which messages it lacks, if a node can be asked.
     fn question(&self, queue: &Group, about: FromLog, cx: LogContext<'_>) -> Option<Action> {
-        let inbox = self.subscribers.get(queue)?.position.inbox.clone();
-        let log = FromLog { inbox, question: Some(queue.clone()), ..about };
-        question(self.id, &self.asked_for(queue, cx.routes)?, log, cx.routes).map(Action::Deliver)
+        question(self.id, &self.asked_for(queue, cx.routes)?, about, cx.routes).map(Action::Deliver)
     }
 
     /// Asks for the heads of `queue`, if it has any and a node can be asked.
     fn probe(&mut self, queue: &Group, cx: LogContext<'_>) -> Option<Action> {
-        let heads = self.subscribers.get(queue)?.position.heads();
-        let about = FromLog { after: heads.iter().copied().collect(), ..FromLog::default() };
+        let position = &self.subscribers.get(queue)?.position;
+        let heads = position.heads();
+        let about = FromLog {
+            inbox: position.inbox.clone(),
+            question: Some(queue.clone()),
+            after: heads.iter().copied().collect(),
+            ..FromLog::default()
+        };
         let question = self.question(queue, about, cx).filter(|_| !heads.is_empty());
         let probe = &mut self.subscribers.get_mut(queue)?.probe;
         probe.is_wanted = false;
         probe.is_busy = question.is_some();
         probe.due = Some(cx.now.plus(PROBE_INTERVAL));
         question
-    }
-
-    /// Continues a catch-up that has asked for the heads of `former`. Unless the inbox `has_all`, it begins `again` later.
-    fn checked_former(&mut self, former: &Group, has_all: bool, again: Time) {
-        let Some(Purpose::CatchUp(catch_up)) = self.jobs.front_mut().map(|job| &mut job.purpose)
-        else {
-            return;
-        };
-        if catch_up.is_asking_former && catch_up.formers.pop_if(|it| it == former).is_some() {
-            (catch_up.is_asking, catch_up.is_asking_former) = (false, false);
-            if !has_all {
-                let queue = catch_up.queue.clone();
-                self.abandon_catch_up(&queue, again);
-            }
-        }
     }
 
     /// Gives up the catch-up of `queue`. Its heads are unchanged, so a later probe begins another.
@@ -409,7 +431,8 @@ impl Outbox {
     ) {
         let sent = sending.envelopes.first().and_then(|envelope| envelope.log.as_ref());
         let Some((log, sent)) = self.logs.open.get_mut(&id).zip(sent) else { return };
-        let Some(queue) = &sent.question else { return };
+        let Some(about) = &sent.question else { return };
+        let queue = &asker(&mut log.jobs, sent).map_or(about, |it| &it.queue).clone();
         let answers = match Answer::read(&sent.after, outcome) {
             Some(Answer::Has(answers)) => Some(answers),
             Some(Answer::OtherInbox(inbox)) if *queue == sending.group => {
@@ -418,8 +441,6 @@ impl Outbox {
             }
             _ => None,
         };
-        let has_all = answers.as_ref().is_some_and(|all| all.iter().all(|(_, has)| *has));
-        log.checked_former(queue, has_all, now.plus(MIN_PROBE_DELAY));
         let Some(subscriber) = log.subscribers.get_mut(queue) else { return };
         let Some(answers) = answers else {
             subscriber.probe.failures = subscriber.probe.failures.saturating_add(1);
@@ -429,11 +450,7 @@ impl Outbox {
         };
         subscriber.probe.failures = 0;
 
-        let running = log.jobs.front_mut().and_then(|job| match &mut job.purpose {
-            Purpose::CatchUp(catch_up) if catch_up.queue == *queue => Some(catch_up),
-            _ => None,
-        });
-        let Some(catch_up) = running else {
+        let Some(catch_up) = asker(&mut log.jobs, sent) else {
             let lacking: Vec<_> =
                 answers.into_iter().filter(|(_, has)| !has).map(|(id, _)| id).collect();
             if lacking.is_empty() {
@@ -443,15 +460,14 @@ impl Outbox {
             return log.jobs.push_back(Job::new(Purpose::CatchUp(Box::new(catch_up))));
         };
 
-        catch_up.is_asking = false;
-        let mut candidates = std::mem::take(&mut catch_up.candidates).into_iter();
+        catch_up.asked = None;
+        let mut candidates = catch_up.candidates.remove(about).into_iter().flatten();
         for (id, has) in answers {
             match (candidates.next(), has) {
                 (Some(candidate), false) => {
-                    catch_up
-                        .lacking
-                        .extend(subscriber.position.heads().contains(&id).then_some(id));
-                    catch_up.reopen(candidate, &mut log.changes);
+                    let is_head = about == queue && subscriber.position.heads().contains(&id);
+                    catch_up.lacking.extend(is_head.then_some(id));
+                    catch_up.reopen(about, candidate, &mut log.changes);
                 }
                 (None, false) => catch_up.lacking.push(id),
                 (_, true) => {}
@@ -469,9 +485,14 @@ impl Outbox {
     ) {
         let CatchUp { queue, mut lacking, unseen, bookmark, has_found, .. } = done;
         if has_found {
-            // The newer messages must come after them.
-            self.withdraw_waiting(log, &queue, |_| true, out);
-            self.subscriber(log, &queue).loading.leave_out(1);
+            // The newer messages must come after them. Across an air gap, a successor does not look for them by itself.
+            let heirs = log.subscribers.iter().filter(|_| bookmark.is_none());
+            let heirs = heirs.filter(|(_, one)| one.position.formers().contains(&queue));
+            let queues: Vec<Group> = heirs.map(|(heir, _)| heir).chain([&queue]).cloned().collect();
+            for queue in &queues {
+                self.withdraw_waiting(log, queue, |_| true, out);
+                self.subscriber(log, queue).loading.leave_out(1);
+            }
             log.reading.read_again_after(0);
         }
 
@@ -485,6 +506,10 @@ impl Outbox {
         // The inbox may have gone back again meanwhile.
         subscriber.probe.request();
         subscriber.probe.end(cx.now);
+        // The former groups may have lost more, also messages that are no longer retained.
+        for former in subscriber.position.formers().clone() {
+            log.subscribers.get_mut(&former).into_iter().for_each(|one| one.probe.request());
+        }
         log.write_within(RESULT_DELAY);
     }
 }

@@ -15,11 +15,15 @@ impl Outbox {
     /// Lowers the floor of a delivery with envelopes. Those then name the settled messages above it, which the receiver
     /// remembers as runs.
     pub(in crate::outbox) fn spare_unhandled(&self, sending: &mut Sending) {
-        let own = self.queues.get(&QueueKey::own(sending.group.clone()));
+        let key = QueueKey::own(sending.group.clone());
+        let own = self.queues.get(&key);
         let Some(queue) = own.filter(|_| sending.on_behalf.is_none()) else { return };
         let is_unknown = self.has_unplaced_rows();
         let displaced = &self.logs.links.displaced;
-        let known = [queue.first_set_aside(), displaced.first().map(|(first, _)| *first)];
+        // If the floor passed only the first of the withdrawn copies in a bundle, the others would overtake their messages.
+        let withdrawn = self.carried.withdrawn_from(&key, sending.floor);
+        let known =
+            [queue.first_set_aside(), displaced.first().map(|(first, _)| *first), withdrawn];
         let lowest = if is_unknown { Some(0) } else { known.into_iter().flatten().min() };
         let Some(lowest) = lowest else { return };
 

@@ -130,6 +130,18 @@ impl History {
         self.entries.iter().any(|entry| entry.until.is_none() && entry.group == *group)
     }
 
+    /// Whether `group` has given up a subject, or has none.
+    pub(super) fn has_stopped(&self, group: &Group) -> bool {
+        self.entries.iter().any(|entry| entry.until.is_some() && entry.group == *group)
+            || !self.is_current(group)
+    }
+
+    /// The generation of the newest subscription that `group` has.
+    pub(super) fn last_subscribed(&self, group: &Group) -> Option<u64> {
+        let own = self.entries.iter().filter(|it| it.until.is_none() && it.group == *group);
+        own.map(|entry| entry.since).max()
+    }
+
     /// The groups that have never subscribed beside `group`, such as its other names.
     pub(super) fn never_beside(&self, group: &Group) -> BTreeSet<&Group> {
         let own = || self.entries.iter().filter(|entry| entry.group == *group);

@@ -268,11 +268,13 @@ impl Outbox {
                 Some(previous) if position.inbox.is_some() => [previous].into_iter().collect(),
                 _ => position.heads().iter().copied().collect(),
             };
+            // The inbox must not forget what it lacks of a gap: a restore of the log can take back the report, and bring the rows.
+            let lowest = log.usage.lowest.get(&link.key.id().publisher).copied();
             Some(FromLog {
                 inbox: position.inbox.clone(),
                 after,
                 question: None,
-                retained_from: log.usage.lowest.get(&link.key.id().publisher).copied().unwrap_or(0),
+                retained_from: lowest.filter(|_| !log.may_have_gap(position)).unwrap_or(0),
                 is_first: link.is_first,
                 is_again: link.is_again,
                 formerly: link.formerly().to_vec(),
@@ -500,6 +502,9 @@ impl Outbox {
         if let Some(queue) = self.queues.get_mut(&key).filter(|queue| queue.holds(sequence)) {
             if let Some(link) = self.logs.links.get(sequence) {
                 self.copies.make_partial(sequence, link.key.id());
+                if link.is_copied && !link.is_unsent {
+                    self.carried.note_withdrawn(&key, sequence);
+                }
             }
             let is_new = self.logs.links.detached.insert((sequence, group.clone()));
             let count = out.actions.len();

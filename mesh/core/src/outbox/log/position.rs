@@ -11,8 +11,8 @@
 //! A message without an envelope vouches for nothing. Its head is a bookmark that no inbox has, so that the first delivery or
 //! probe with an envelope begins a catch-up.
 //!
-//! The heads of a renamed group also vouch for those of its former names, whose messages must come first. So a rename adds
-//! such a bookmark too, and each catch-up checks the former heads after it has recorded its own bookmark.
+//! The heads of a group also vouch for the messages that its inbox had from the former groups of its subjects, since these must come
+//! first. So a rename or a moved subject adds such a bookmark too, and each catch-up also checks those messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,9 +57,12 @@ pub(super) struct Position {
     pub(super) lost: Vec<LostMessages>,
     /// Number of unclaimed messages that have given way.
     pub(super) given_up: u64,
-    /// The queues of former groups whose heads its own vouch for.
+    /// The queues of the groups that may have had its subjects before, in the same inbox.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     formers: BTreeSet<Group>,
+    /// If there are any: the generation of its newest subscription, which may have been theirs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inherited_in: Option<u64>,
     /// The present round of its questions [across an air gap](super::carried).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) round: Option<u64>,
@@ -161,18 +164,25 @@ impl Position {
 
         // A catch-up that is under way may have passed the message, and must not remove its head. So each has a new one.
         let publisher = bookmark_publisher([0; 32]);
+        if self.heads.contains(&MessageId { publisher, sequence: self.rank }) {
+            self.next_rank(0);
+        }
         let after = self.heads.iter().copied().filter(is_made_up).collect();
         let replacing = FromLog { inbox: self.inbox.clone(), after, ..FromLog::default() };
         self.acknowledged(MessageId { publisher, sequence: self.rank }, &replacing)
     }
 
-    /// Records the queues of the former groups of its inbox, and returns whether they have changed. A new one is yet to be
-    /// checked.
-    pub(super) fn follow_formers(&mut self, formers: BTreeSet<Group>) -> bool {
-        if !formers.is_subset(&self.formers) {
+    /// Records its `formers`, and the generation `since` which it has all its subjects. Returns whether they have changed. A new
+    /// former or a new subject is yet to be checked.
+    pub(super) fn follow_formers(&mut self, formers: BTreeSet<Group>, since: Option<u64>) -> bool {
+        let since = since.filter(|_| !formers.is_empty());
+        if !formers.is_subset(&self.formers) || since > self.inherited_in {
             self.acknowledged_unchecked(self.inbox.clone().as_deref());
         }
-        std::mem::replace(&mut self.formers, formers) != self.formers
+        let is_changed = formers != self.formers || since != self.inherited_in;
+        self.formers = formers;
+        self.inherited_in = since;
+        is_changed
     }
 
     pub(super) fn formers(&self) -> &BTreeSet<Group> {

@@ -7,6 +7,7 @@ use wattle_contracts::message::{Address, Group, MAX_BODY};
 use wattle_contracts::record::ProviderKind;
 
 use super::placing::{is_carried, is_parked_here};
+use crate::outbox::carried::PARKED_FOR_FORMER_GROUP;
 use crate::outbox::log::entries::Published;
 use crate::outbox::log::jobs::may_inherit;
 use crate::outbox::log::store::{Progress, Row, State};
@@ -202,6 +203,13 @@ pub(super) fn formerly(progress: &Progress) -> Vec<Group> {
     names.filter_map(|name| name.parse().ok()).collect()
 }
 
+/// The progress of a parked message in the queue that takes it over. No position of that queue would release one that is parked
+/// across an air gap.
+fn parked_for_heir(parked: &Progress) -> Progress {
+    let why = if is_parked_here(parked) { &parked.note } else { PARKED_FOR_FORMER_GROUP };
+    Progress { note: why.into(), ..parked.clone() }
+}
+
 impl Checked {
     /// The queues that get the message now.
     pub(in crate::outbox::log) fn recipients(
@@ -324,7 +332,7 @@ impl Outbox {
             }
             if !to.is_empty() {
                 self.withdraw_row(log, &row.key, &queue, out);
-                let parked = row.progress.get(&queue).filter(|it| is_parked_here(it)).cloned();
+                let parked = row.progress.get(&queue).filter(|_| is_parked).map(parked_for_heir);
                 to.retain(|heir| !row.progress.contains_key(heir));
                 log.hand_over(row, &queue, &to, cx);
                 // It may be counted among the rows that its former queue has left out.

@@ -118,3 +118,30 @@ fn a_hole_ends_with_its_message_and_is_never_named_to_an_older_node() {
         carry(&mut publisher, &site.holdings(), &mut site);
     }
 }
+
+#[test]
+fn a_parked_message_among_too_many_holes_is_not_confirmed() {
+    let [mut publisher, mut site] = [(1, true), (2, false)].map(|(seed, is_far)| {
+        let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..Config::default() });
+        holder.side.is_upgraded = true;
+        holder
+    });
+    let mut subscriber = failing();
+    for _ in 0..300 {
+        publisher.publish("a", 0, None);
+        publisher.publish("b", 1, None);
+    }
+    carry(&mut publisher, &[], &mut site);
+    site.deliver(&mut subscriber, 400);
+    publisher.confirm(&site.holdings());
+    assert_eq!((publisher.status().waiting, publisher.status().parked), (0, 300));
+
+    // The node is restored. The frame names no predecessor, as if another node's position lacked them.
+    site = upgraded(2, false);
+    publisher.publish("b", 2, None);
+    let frames = publisher.pack(&[], None).into_iter().map(|frame| Batch { after: None, ..frame });
+    site.take(&Vec::from_iter(frames));
+    site.deliver(&mut subscriber, 2);
+    publisher.confirm(&site.holdings());
+    assert_eq!((publisher.status().waiting, publisher.status().parked), (0, 300));
+}
