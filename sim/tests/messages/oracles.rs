@@ -366,7 +366,7 @@ impl Run {
             let fate = &message.fates[reader as usize];
             let waits = fate.is_open() && fate.state.as_deref() != Some("parked");
             // A copy can wait for a group of which the restored log has never heard, until an operator moves it.
-            let needs_move = fate.is_unattributed
+            let needs_move = (fate.is_unattributed && fate.moves > 0)
                 || (fate.is_forgotten && message.has_met_older && reader == Reader::Office);
             waits && !needs_move && !is_clogged && self.plan.takes(reader, message.subject)
         });
@@ -430,15 +430,21 @@ impl Run {
 
     /// Checks that the office keeps no copy that its sender has handed to another group.
     fn check_carried(&mut self) {
+        // The line can confirm a copy, and a restore can bring a confirmed one back. Neither was ever withdrawn.
+        let has_line = self.air_gap.as_ref().is_some_and(|gap| gap.has_line);
+        if has_line || self.receiver.was_restored[Reader::Office as usize] {
+            return;
+        }
+
         let disk = &self.senders[CARRIER].disk;
         let left = disk.copies.keys().filter_map(|sequence| disk.number(*sequence)).find(|it| {
             let message = &self.messages[*it];
             let fate = &message.fates[Reader::Office as usize];
-            // Only the node that has withdrawn a copy recalls it, and a crash or a restore can make it forget that.
-            let may_stay = message.has_met_new_run || message.is_from_backup || message.lacks_row;
-            // A copy that the line has confirmed meanwhile was never withdrawn.
-            let has_line = self.air_gap.as_ref().is_some_and(|gap| gap.has_line);
-            !may_stay && !has_line && !fate.has_expired && !fate.may_be_dropped
+            // Only the node that has withdrawn a copy recalls it, and a restore makes it forget that.
+            let may_stay = (message.has_met_new_run && self.on_node.is_none())
+                || message.is_from_backup
+                || message.lacks_row;
+            !may_stay && !fate.has_expired && !fate.may_be_dropped
         });
         self.ensure(left.is_none(), Oracle::Drained, || format!("the office keeps {left:?}"));
     }

@@ -81,6 +81,8 @@ fn judge_parked(
     let (_, at) = positions.iter().find(|(on, _)| why == parked_on(*on))?;
     if at.parked.contains(&sequence) {
         None
+    } else if at.recalled().contains_exactly(sequence) {
+        Some(Verdict::Withheld)
     } else if !at.has_taken(sequence) || at.has_skipped(sequence) {
         Some(Verdict::Parked(LOST_WHILE_PARKED.into()))
     } else if at.holes().contains(sequence) || (is_from_backup && at.may_have_skipped(sequence)) {
@@ -129,17 +131,20 @@ impl Outbox {
         // An inbox that lacks a message says so in its answer, and then gets it without a command.
         let is_checked = self.checked_by_inbox(&key.group, theirs);
         let is_from_backup = |own: u64| Epoch::of(own) != Epoch::of(self.next);
+        let was_restored = Epoch::of(self.next) != Epoch::INITIAL;
         let judge = |own: u64| {
             let sequence = self.carried.in_stream(own);
-            // Only a restore of this node, or of the publisher, lets a withheld message wait again. A crash can
-            // undo the withdrawal of a recalled one.
-            let is_hole = |at: &Position| {
-                if !is_from_backup(own) {
-                    (key.origin.is_some() && at.holes().contains(sequence))
-                        || at.recalled().contains_exactly(sequence)
-                } else {
-                    at.may_have_skipped(sequence) && !is_checked(own)
+            // Only a restore of this node, or of the publisher, lets a withheld message wait again. A crash can undo the
+            // withdrawal of a recalled one.
+            let is_hole = |at: &Position| match self.carried.custody_of(key) {
+                _ if is_from_backup(own) => at.may_have_skipped(sequence) && !is_checked(own),
+                Some(custody) if Epoch::of(sequence) != Epoch::of(custody.pass.last) => {
+                    at.may_have_skipped(sequence)
                 }
+                Some(_) => {
+                    at.has_skipped(sequence) || (was_restored && at.holes().contains(sequence))
+                }
+                None => at.recalled().contains_exactly(sequence),
             };
             Some((own, judge_waiting(positions, sequence, is_hole)?))
         };

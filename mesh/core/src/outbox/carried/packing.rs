@@ -279,7 +279,10 @@ impl Outbox {
                 true
             }
             lost => {
-                batch.withheld.iter_mut().for_each(|it| it.sequences.insert(message.sequence));
+                batch
+                    .withheld
+                    .iter_mut()
+                    .for_each(|it| it.sequences.insert(message.sequence..=message.sequence));
                 if let Some(((own, body), queue)) = lost.zip(self.queues.get_mut(&key)) {
                     let unfit = body.and_then(|body| Unfit::too_large(body.len(), MAX_BODY));
                     let gone = || "its body is no longer on this node's disk".into();

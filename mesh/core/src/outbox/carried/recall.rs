@@ -1,6 +1,6 @@
 //! Takes back the copies that have crossed an air gap, and that their log has since withdrawn.
 //!
-//! A log withdraws a copy when it hands the message to another group, gives it a new place, or is told to drop it. The far side would
+//! A log withdraws a copy when it hands the message to another group, or gives it a new place. The far side would
 //! keep its own for good if the group no longer takes it, and would deliver it late if that group returned. So a frame *recalls* it,
 //! for as long as a position lists it as open. Later positions name it, since a restored sender may have it waiting again.
 
@@ -37,11 +37,12 @@ pub(super) struct Withdrawn {
 impl Carried {
     /// Records that the copy `own` is leaving a queue, after a bundle may have carried it.
     pub(in crate::outbox) fn note_withdrawn(&mut self, key: &QueueKey, own: u64) {
-        if !self.crossings.contains_key(key) {
+        let sequence = self.in_stream(own);
+        // See `spare_up_to`.
+        if self.crossings.get(key).is_none_or(|crossing| crossing.dropped >= Some(sequence)) {
             return;
         }
 
-        let sequence = self.in_stream(own);
         let Withdrawn { ranges, is_unsaved } = self.withdrawn.entry(key.clone()).or_default();
         match ranges.back_mut() {
             Some((first, last)) if *is_unsaved && Epoch::of(*first) == Epoch::of(sequence) => {
@@ -63,7 +64,7 @@ impl Carried {
     }
 
     /// Recalls nothing up to `last`, which leaves a queue unconfirmed. The far side may have the only copy of such a message.
-    pub(super) fn spare_up_to(&mut self, key: &QueueKey, last: u64) {
+    pub(in crate::outbox) fn spare_up_to(&mut self, key: &QueueKey, last: u64) {
         let Some(Withdrawn { ranges, is_unsaved }) = self.withdrawn.get_mut(key) else { return };
         for (first, _) in ranges.iter_mut().filter(|(first, _)| *first <= last) {
             *first = last.saturating_add(1);
@@ -128,6 +129,20 @@ impl Outbox {
             .filter(|(_, id)| id.publisher == stream.publisher && runs.contains(&id.sequence))
             .map(|(own, id)| (own, id.sequence))
             .collect()
+    }
+
+    /// The runs of their stream that the results of [`Outbox::held_of`] cover. The publisher's sequences between two neighbours belong
+    /// to other streams, and split no run.
+    pub(super) fn runs_of(&self, held: &[(u64, u64)]) -> impl Iterator<Item = RangeInclusive<u64>> {
+        let is_retried = |own: u64| self.carried.origins.get(own).is_some_and(|it| it.is_retried);
+        let are_neighbours = move |&(own, sequence): &(u64, u64),
+                                   &(next_own, next): &(u64, u64)| {
+            own + 1 == next_own
+                && sequence < next
+                && Epoch::of(sequence) == Epoch::of(next)
+                && !is_retried(next_own)
+        };
+        held.chunk_by(are_neighbours).filter_map(|run| Some(run.first()?.1..=run.last()?.1))
     }
 
     /// Takes the recalled message `own` out of its queue. The next step has it deleted.

@@ -176,10 +176,9 @@ impl Outbox {
         }
         let mut recalled = Vec::new();
         if let Some(withheld) = &withheld {
-            for (own, sequence) in self.held_of(&stream, &withheld.recalled) {
-                recalled.push(own);
-                custody.recalled.insert(sequence);
-            }
+            let held = self.held_of(&stream, &withheld.recalled);
+            self.runs_of(&held).for_each(|run| custody.recalled.insert(run));
+            recalled.extend(held.iter().map(|(own, _)| *own));
             custody.note_withheld(withheld, &before, new.iter().map(|(.., it)| it.sequence));
         }
 

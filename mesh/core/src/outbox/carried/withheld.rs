@@ -61,8 +61,8 @@ impl Runs {
         joined.map_or(u64::MAX, |joined| joined.start().saturating_sub(1))
     }
 
-    pub(super) fn insert(&mut self, sequence: u64) {
-        self.0.insert(sequence..=sequence);
+    pub(super) fn insert(&mut self, run: RangeInclusive<u64>) {
+        self.0.insert(run);
         self.limit();
     }
 

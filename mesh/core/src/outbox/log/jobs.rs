@@ -16,7 +16,7 @@ use super::catch_up::CatchUp;
 use super::retention::Pruning;
 use super::store::{Part, Progress, Request, Row, Scan, State};
 use super::{Load, Log, LogContext, LogOutput, RETRY_DELAY, lacks_subscription};
-use crate::outbox::Outbox;
+use crate::outbox::{Outbox, QueueKey};
 
 /// An operator's order for the logs of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -410,6 +410,8 @@ impl Outbox {
                 let open = open_in(group, row);
                 for (queue, progress) in &open {
                     self.withdraw_row(log, &row.key, queue, out);
+                    // The command frees this node's space. A copy that has crossed an air gap is still delivered.
+                    self.carried.spare_up_to(&QueueKey::own(queue.clone()), self.next);
                     let dropped =
                         Progress { state: State::Dropped, note: String::new(), ..progress.clone() };
                     log.record(row, queue, Some(dropped));
