@@ -250,6 +250,11 @@ impl Outbox {
         if log.reading.wanted.is_some_and(|wanted| wanted <= scan.after) {
             return;
         }
+        // The routes may have changed since then too, as when the last node of 0.3 was upgraded.
+        if log.needs_review {
+            log.subscribers.values_mut().for_each(|one| one.loading.needs_copies = None);
+        }
+
         let covered = scan.after.saturating_add(1)..=if is_last { i64::MAX } else { last };
         log.reading.all_skipped.extract_if(covered, |_| true).for_each(drop);
         for row in rows {
