@@ -173,7 +173,9 @@ impl Inbox {
     ) -> Remembered {
         let stream = self.streams.entry((group.clone(), id.publisher)).or_default();
         let start = *Epoch::of(id.sequence).sequences().start();
-        stream.raise_floor(floor.clamp(start, id.sequence));
+        if Epoch::of(floor) == Epoch::of(id.sequence) {
+            stream.raise_floor(floor.min(id.sequence));
+        }
         let first = first.clamp(start, id.sequence);
         let window = stream.window(id.sequence);
         let forgotten = window.add_run(first, id.sequence);
@@ -240,6 +242,14 @@ mod tests {
         // An older floor from a late delivery does not lower the current one.
         inbox.begin(&group, node, &subject, 2).unwrap();
         assert!(inbox.is_settled(&group, node, 4));
+    }
+
+    #[test]
+    fn the_floor_of_a_higher_epoch_settles_nothing_in_a_lower_one() {
+        let (mut inbox, group) = (Inbox::default(), "shop".parse::<Group>().unwrap());
+        let id = MessageId { publisher: NodeId::from_bytes([1; 32]), sequence: 7 };
+        inbox.handled_run(&group, id, 7, 1 << 60);
+        assert_eq!([6, 7].map(|it| inbox.is_settled(&group, id.publisher, it)), [false, true]);
     }
 
     #[test]

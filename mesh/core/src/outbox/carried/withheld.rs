@@ -160,22 +160,24 @@ impl Outbox {
         let Some((queue, custody)) = self.queues.get(key).zip(carried.custody_of(key)) else {
             return;
         };
-        let Some(OnBehalf { floor, sequences, .. }) = &mut sending.on_behalf else { return };
+        let Some(OnBehalf { floor, .. }) = &mut sending.on_behalf else { return };
 
-        // The holes of earlier epochs stay for good, and no floor of this one passes them.
-        let parked = queue.first_set_aside().map(|own| carried.in_stream(own));
-        let first = sequences.iter().copied().chain(parked).fold(*floor, u64::min);
-        let start = *Epoch::of(first).sequences().start();
+        // A floor counts only in its epoch, and a publisher that was restored twice may have a lower one than before.
+        let oldest = *floor;
+        let epoch = Epoch::of(oldest).sequences();
+        let parked = queue.first_set_aside().into_iter().chain(queue.set_aside());
         let lowest = [
-            parked,
-            carried.retried_in(key, start..=u64::MAX).next(),
-            custody.holes.within(start..=u64::MAX).next().map(|hole| *hole.start()),
-            custody.recalled.within(start..=u64::MAX).next().map(|run| *run.start()),
+            parked.map(|own| carried.in_stream(own)).find(|it| epoch.contains(it)),
+            carried.retried_in(key, epoch.clone()).next(),
+            custody.holes.within(epoch.clone()).next().map(|hole| *hole.start()),
+            custody.recalled.within(epoch).next().map(|run| *run.start()),
         ];
-        let Some(lowest) = lowest.into_iter().flatten().min() else { return };
+        *floor = lowest.into_iter().flatten().fold(oldest, u64::min);
 
-        *floor = first.min(lowest);
-        for (own, envelope) in sending.sequences.iter().zip(&mut sending.envelopes) {
+        let envelopes = sending.sequences.iter().zip(&mut sending.envelopes);
+        for (own, envelope) in
+            envelopes.filter(|(_, it)| *floor < oldest || it.settled_from.is_some())
+        {
             let sequence = carried.in_stream(*own);
             // The subscriber's node would have to remember each message of a joined run singly, and for good.
             let recalled =
@@ -187,6 +189,8 @@ impl Outbox {
                 custody.holes.within(0..=sequence).last().map(|hole| *hole.end()),
             ];
             let before = unhandled.into_iter().flatten().max();
+            // One below the floor shows that the epochs are out of order, so it may not be the last.
+            let before = before.filter(|before| *before >= *floor);
             envelope.settled_from = Some(before.map_or(sequence, |it| it.saturating_add(1)));
         }
     }
