@@ -155,8 +155,10 @@ impl Run {
             fate.was_in_gap |= fate.was_taken_back;
             // An inbox may have forgotten that it had the message under another name, and then can't rule out its loss.
             let is_inherited = fate.handled_by.as_ref().is_some_and(|group| *group != queue);
+            // Nor can a restored log, if the other one is a group that exists beside this one.
+            let has_moved = fate.moves > 0 && message.is_from_backup;
             is_true |= fate.was_taken_back
-                || (is_inherited && self.receiver.was_restored[reader as usize]);
+                || (is_inherited && (self.receiver.was_restored[reader as usize] || has_moved));
         }
         self.ensure(is_true, Oracle::TrueGap, || format!("{queue} has lost nothing in {lost:?}"));
         self.gaps.push(Gap { queue, lost, may_be_unlisted: false });

@@ -117,9 +117,7 @@ impl Run {
             {
                 self.restart_sender(self.leader);
             }
-            Step::Resubscribe | Step::Rename | Step::Move | Step::Replay
-                if self.plan.division.is_some() =>
-            {
+            Step::Resubscribe | Step::Rename | Step::Move if self.plan.division.is_some() => {
                 self.divide()
             }
             Step::Sell => self.sell(1..4, 0, true),

@@ -363,6 +363,12 @@ async fn books_restored_to_before_two_groups_swapped_subjects_catch_up_in_order(
     all_handled(&node).await;
     node.verb(["store", "restore", &backup, BOOKS, "--replace"]).await.ok();
     becomes(&node, BOOKS, by_subject, "a b c x y").await;
+
+    // The inbox also skips what the other group has booked.
+    node.apply(&divided("sales.a", "sales.b").write(&mesh, "chain.toml").await).await.ok();
+    outbox(&node, &["replay", BOOKS]).await.ok();
+    sell(&node, &["d"]).await;
+    becomes(&node, BOOKS, by_subject, "a b c d x y").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -286,7 +286,7 @@ fn versions<'a>(
 }
 
 /// The queue for the messages that `group` no longer subscribes to.
-fn bereft_queue(group: &Group) -> Group {
+pub(super) fn bereft_queue(group: &Group) -> Group {
     group.at(GroupSite::new(SUBSCRIPTION, "none"))
 }
 

@@ -45,6 +45,11 @@ impl Outbox {
         for (old, new) in moved {
             if on_disk {
                 self.log_unparked(*new, group);
+                // It may also be parked across an air gap, where another retry would repeat it.
+                let key = self.carried.key(group, *old);
+                if self.carried.gaps.contains_key(&key) {
+                    self.carried.note_withdrawn(&key, *old);
+                }
             }
             self.written(*new, on_disk);
             self.left(group, *old, on_disk);

@@ -107,8 +107,9 @@ impl Outbox {
         let problem = match gap {
             _ if lacks_subscription(&key.group) => Some(format!(
                 "`{0}` no longer subscribes to their subjects: subscribe again, hand them over with `wattle message \
-                 outbox move {0} GROUP`, or end the wait with `wattle message outbox drop {0} --waiting --everywhere`",
-                key.group.declared()
+                 outbox move {0} GROUP`, or end the wait with `wattle message outbox drop {1} --waiting --everywhere`",
+                key.group.declared(),
+                key.group
             )),
             Some(gap) if !queue.is_vacated() => self.short_keep(queue, gap),
             _ => queue.problem().map(Into::into),

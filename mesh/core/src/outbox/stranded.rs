@@ -10,6 +10,8 @@ use wattle_contracts::id::{LabelSelector, LocalName, SubjectPattern};
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{App, BridgeDirection, ProviderKind};
 
+use super::log::bereft_queue;
+
 /// Maximum number of patterns that a warning lists.
 const MAX_LISTED: usize = 5;
 
@@ -210,11 +212,13 @@ impl fmt::Display for LostSubjects<'_> {
             (true, true) => ", which can still be published. Waiting messages stay",
             (false, _) => ". Waiting messages stay",
         };
+        // The name of a group that remains would also cover the subjects that it still takes.
+        let dropped = if *is_removed { (*group).clone() } else { bereft_queue(group) };
         write!(
             f,
             "{which} in its queue for as long as `keep` says, and a later subscription that matches \
              gets them. To hand them to an existing one: wattle message outbox move {group} TO_GROUP; to \
-             delete them: wattle message outbox drop {group} --waiting --everywhere"
+             delete them: wattle message outbox drop {dropped} --waiting --everywhere"
         )
     }
 }

@@ -42,6 +42,13 @@ struct Entry {
 }
 
 impl Entry {
+    fn was_beside(&self, other: &Self) -> bool {
+        let began_during = |one: &Self, other: &Self| {
+            other.was_current(one.since) || one.before.is_some_and(|(at, _)| other.was_current(at))
+        };
+        began_during(self, other) || began_during(other, self)
+    }
+
     fn was_current(&self, generation: u64) -> bool {
         (self.since..self.until.unwrap_or(u64::MAX)).contains(&generation)
             || self.before.is_some_and(|(since, until)| (since..until).contains(&generation))
@@ -145,14 +152,15 @@ impl History {
     /// The groups that have never subscribed beside `group`, such as its other names.
     pub(super) fn never_beside(&self, group: &Group) -> BTreeSet<&Group> {
         let own = || self.entries.iter().filter(|entry| entry.group == *group);
-        let began_during = |one: &Entry, other: &Entry| {
-            other.was_current(one.since) || one.before.is_some_and(|(at, _)| other.was_current(at))
-        };
-        let is_beside =
-            |one: &&Entry| own().any(|it| began_during(one, it) || began_during(it, one));
+        let is_beside = |one: &&Entry| own().any(|it| it.was_beside(one));
         let beside: BTreeSet<&Group> =
             self.entries.iter().filter(is_beside).map(|it| &it.group).collect();
         self.entries.iter().map(|entry| &entry.group).filter(|it| !beside.contains(it)).collect()
+    }
+
+    /// Whether two groups have taken `subject` at the same time.
+    pub(super) fn have_shared(&self, one: &Group, other: &Group, subject: &Subject) -> bool {
+        self.of(one, subject).any(|one| self.of(other, subject).any(|it| it.was_beside(one)))
     }
 
     /// The groups that `group` succeeds for `subject`.

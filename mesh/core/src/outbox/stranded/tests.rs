@@ -102,7 +102,7 @@ fn a_typo_in_a_subject_is_reported_with_its_remedies() {
     let expected = "the group `chain/chain` stops receiving `sales.>`, which can still be published. \
         Waiting and new messages stay in its queue for as long as `keep` says, and a later \
         subscription that matches gets them. To hand them to an existing one: wattle message outbox \
-        move chain/chain TO_GROUP; to delete them: wattle message outbox drop chain/chain --waiting \
+        move chain/chain TO_GROUP; to delete them: wattle message outbox drop chain/chain:subscription=none --waiting \
         --everywhere";
     assert_eq!(resubscribed("sales.>", "sale.>"), [expected]);
 }

@@ -134,9 +134,9 @@ impl Log {
         let mut groups = row.progress.get(queue).map(formerly).unwrap_or_default();
         for former in self.history.predecessors(&queue.declared(), subject) {
             let former = Group { site: queue.site.clone(), ..former.clone() };
-            // If it has a result of its own, and the two have once subscribed together, the message may be for both.
+            // If it has a result of its own, and the two have once shared the subject, the message may be for both.
             let is_for_both = row.progress.contains_key(&former)
-                && !self.history.never_beside(&queue.declared()).contains(&former.declared());
+                && self.history.have_shared(&queue.declared(), &former.declared(), subject);
             if !is_for_both && !groups.contains(&former) {
                 groups.push(former);
             }
