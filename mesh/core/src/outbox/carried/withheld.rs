@@ -182,15 +182,16 @@ impl Outbox {
             // The subscriber's node would have to remember each message of a joined run singly, and for good.
             let recalled =
                 custody.recalled.within(0..=sequence.min(custody.recalled.exact_until()));
+            let previous = queue.unhandled_before(*own).map(|before| carried.in_stream(before));
             let unhandled = [
                 recalled.last().map(|run| *run.end()),
-                queue.unhandled_before(*own).map(|before| carried.in_stream(before)),
+                previous,
                 carried.retried_in(key, 0..=sequence).next_back(),
                 custody.holes.within(0..=sequence).last().map(|hole| *hole.end()),
             ];
             let before = unhandled.into_iter().flatten().max();
-            // One below the floor shows that the epochs are out of order, so it may not be the last.
-            let before = before.filter(|before| *before >= *floor);
+            // If the previous one is below the floor, the epochs may be out of order, and an earlier one may be higher.
+            let before = before.filter(|_| previous.is_none_or(|previous| previous >= *floor));
             envelope.settled_from = Some(before.map_or(sequence, |it| it.saturating_add(1)));
         }
     }
