@@ -120,7 +120,7 @@ async fn a_store_moves_under_steady_writes_and_a_killed_node_loses_none() {
     let refused = gate.verb(["store", "rm", STORE]).await.refused();
     assert!(refused.contains("--yes"), "{refused}");
     gate.verb(["store", "rm", STORE, "--yes"]).await.ok();
-    assert!(places(&gate).await.is_empty());
+    assert_eq!(places(&gate).await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

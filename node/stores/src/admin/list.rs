@@ -44,8 +44,10 @@ impl StoreAdmin {
                 {
                     StoreState::Disputed
                 }
-                // Only the record of its move is left.
-                (Some(Handoff::Moved { .. }), _) if size == StoreSize::default() && !damaged => {
+                // Only the record of its move is left, or it was deleted after the names were read.
+                (Some(Handoff::Moved { .. }) | None, _)
+                    if size == StoreSize::default() && !damaged =>
+                {
                     continue;
                 }
                 (Some(Handoff::Receiving { .. } | Handoff::Discarding { .. }), _) => {
@@ -76,9 +78,14 @@ impl StoreAdmin {
             });
         }
         let files = &self.provider_files;
-        let mut with_files = self.state.holds().missing();
+        let missing = self.state.holds().missing();
+        let mut with_files = missing.clone();
         with_files.extend(files.providers()?);
-        for store in with_files.into_iter().filter(&wanted) {
+        // A store may be deleted while an earlier one is counted.
+        let remains = |store: &ComponentId| {
+            missing.contains(store) || files.of(store).try_exists().unwrap_or(true)
+        };
+        for store in with_files.into_iter().filter(&wanted).filter(remains) {
             let state = self.state_of(&desired, &store);
             let site = self.site_of_data(&desired, &store);
             // The state of its move, or the names of its each-side objects, were listed above.
