@@ -6,6 +6,7 @@ mod orders;
 mod single;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -206,8 +207,10 @@ impl Change {
             done.insert(me, holders.answer_of(me, reply, &mut unanswered));
         }
         let messages = done.values().map(|done: &ParkedChange| done.messages).sum();
+        let left_parked = done.values().filter_map(|done| done.left_parked).map(u64::from).sum();
+        let left_parked = NonZeroU64::new(left_parked);
         if args.json {
-            let total = ParkedChange { group: group.clone(), messages };
+            let total = ParkedChange { group: group.clone(), messages, left_parked };
             print_mesh(&holders, &total, &done, &unanswered)?;
         } else {
             let what = if change == OutboxChange::Retry { "tried again" } else { "dropped" };
@@ -217,6 +220,12 @@ impl Change {
             bail!(
                 "not all nodes have confirmed this, so messages may remain there; run it again when they respond, \
                  or narrow it with --cell, --on or --here"
+            );
+        }
+        if let Some(count) = left_parked {
+            bail!(
+                "`{group}` no longer subscribes to {count} of its parked messages, which came in bundles and stay parked: subscribe \
+                 again, or drop them. If another group has taken its place, retry that group at their sender after the next bundle"
             );
         }
         Ok(())

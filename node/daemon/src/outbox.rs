@@ -5,6 +5,7 @@ mod orders;
 mod single;
 
 use std::fmt::Display;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,7 +101,12 @@ impl OutboxAdmin {
             if messages > 0 || failure.is_some() {
                 admin.note(operator, &group, change.name().into(), messages);
             }
-            let done = coverage.around(ParkedChange { group, messages });
+
+            let retried = queues.iter().filter(|_| change == OutboxChange::Retry);
+            let left_parked =
+                retried.map(|queue| messenger.copies_without_handler(queue) as u64).sum();
+            let left_parked = NonZeroU64::new(left_parked);
+            let done = coverage.around(ParkedChange { group, messages, left_parked });
             failure.map_or(Ok(done), |error| Err(error.to_string()))
         });
         let done = work.await.unwrap_or_else(|error| Err(error.to_string()));

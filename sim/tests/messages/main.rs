@@ -42,6 +42,7 @@ use self::on_node::OnNode;
 use self::oracles::{Gap, Oracle, Violation};
 use self::receiver::Receiver;
 use self::sender::{Sender, Shop};
+use self::steps::Step;
 
 /// The wall clock at the start of a run.
 const START: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -55,11 +56,12 @@ const REGRESSIONS: [u64; 42] = [
     1736, 1953, 2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3359, 3398, 3915, 4068, 4198, 4258,
     4377, 4823, 5656, 5783, 6238, 6748, 7291, 7351,
 ];
-const AIR_GAP_REGRESSIONS: [u64; 19] = [
-    31, 48, 56, 173, 184, 280, 387, 1001, 1852, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419,
+const AIR_GAP_REGRESSIONS: [u64; 20] = [
+    31, 48, 56, 92, 173, 184, 280, 387, 1001, 1852, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419,
     3559, 4833,
 ];
-const TWO_GROUPS_REGRESSIONS: [u64; 8] = [2252, 2950, 3175, 3180, 3414, 3597, 3821, 4292];
+const TWO_GROUPS_REGRESSIONS: [u64; 2] = [3180, 3414];
+const FREQUENT_MOVES_REGRESSIONS: [u64; 6] = [2252, 2950, 3175, 3597, 3821, 4292];
 
 /// A fault in the driver, which an oracle must catch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +82,8 @@ enum Mutant {
 struct Run {
     rng: Seeded,
     mutant: Option<Mutant>,
+    /// A step, and the one that takes its place. A new weight would change the schedule of every seed that has found a fault.
+    substitute: Option<(Step, Step)>,
     elapsed: Duration,
     /// The probability that an operation fails.
     fault_rate: f64,
@@ -109,6 +113,7 @@ impl Run {
         let plan = Plan::draw(&mut rng);
         Self {
             mutant,
+            substitute: None,
             elapsed: Duration::ZERO,
             fault_rate: [0.0, 0.03, 0.15][rng.random_range(0..3)],
             pace: [0.3, 0.6, 0.9][rng.random_range(0..3)],
@@ -205,6 +210,24 @@ fn each_committed_message_is_handled_once_or_listed_across_an_air_gap() {
 #[test]
 fn each_committed_message_is_handled_once_or_listed_with_two_groups() {
     check_seeds(Run::with_two_groups, &TWO_GROUPS_REGRESSIONS);
+}
+
+#[test]
+fn each_committed_message_is_handled_once_or_listed_with_frequent_moves() {
+    let new = |seed, mutant| Run {
+        substitute: Some((Step::Replay, Step::Rename)),
+        ..Run::with_two_groups(seed, mutant)
+    };
+    check_seeds(new, &FREQUENT_MOVES_REGRESSIONS);
+}
+
+#[test]
+fn each_committed_message_is_handled_once_or_listed_when_a_ship_ends_a_wait() {
+    let new = |seed, mutant| Run {
+        substitute: Some((Step::RollBack, Step::DropUnsubscribed)),
+        ..Run::across_air_gap(seed, mutant)
+    };
+    check_seeds(new, &[3085]);
 }
 
 fn check_seeds(new: fn(u64, Option<Mutant>) -> Run, regressions: &[u64]) {

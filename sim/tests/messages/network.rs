@@ -74,6 +74,10 @@ impl Reach for View<'_> {
         None
     }
 
+    fn has_handler(&self, group: &Group, subject: &Subject) -> bool {
+        self.router().has_handler(group, subject)
+    }
+
     fn gap(&self, group: &Group) -> Option<Gap> {
         let runs = group.site.is_none() && self.declared.subscriptions.component(group).is_some();
         (runs && self.is_on_ship).then(|| Gap {

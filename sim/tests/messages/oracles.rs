@@ -206,6 +206,12 @@ impl Run {
         let is_rowless = |one: &Message| one.lacks_row || (keeps_orphans && one.has_met_new_run);
         if self.messages.iter().any(is_rowless) {
             // Those that are in no log, or no longer, wait for their former group until they are dropped.
+            let is_open =
+                |one: &Message| !one.lacks_row && one.fates[Reader::Office as usize].is_open();
+            let open = self.messages.iter().position(is_open);
+            self.ensure(open.is_none(), Oracle::Drained, || {
+                format!("{open:?} is still in the log")
+            });
             self.drop_messages(self.leader, &from, true);
             if self.plan.division.is_some() {
                 self.drop_messages(self.leader, &to, true);
@@ -463,7 +469,10 @@ impl Run {
 
     fn check_empty(&mut self) {
         let left = self.stored_count();
-        self.ensure(left == 0, Oracle::Bounded, || format!("{left} rows and bodies are left"));
+        let copies = self.senders[self.leader].disk.copies.clone();
+        self.ensure(left == 0, Oracle::Bounded, || {
+            format!("{left} rows and bodies are left: {copies:?}")
+        });
         let is_empty = self.senders[self.leader].outbox.is_empty();
         let status = self.status(self.leader);
         self.ensure(is_empty, Oracle::Bounded, || format!("the outbox keeps {status:?}"));

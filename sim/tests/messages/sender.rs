@@ -387,9 +387,10 @@ impl Run {
     /// Does what `wattle message outbox retry` does on one node.
     pub(crate) fn retry_parked(&mut self, index: usize, group: &Group) {
         let taken = self.outbox_time(index);
-        let sender = &mut self.senders[index];
-        for queue in sender.outbox.queues_of(group) {
-            let moved = sender.outbox.unpark(taken, &queue);
+        for queue in self.senders[index].outbox.queues_of(group) {
+            let moved =
+                self.with_context(index, |outbox, _, view, _| outbox.unpark(taken, &queue, view));
+            let sender = &mut self.senders[index];
             for (old, new) in &moved {
                 let Some(message) = sender.disk.copies.get(old).cloned() else { continue };
                 let body = sender.disk.bodies[old].clone();
@@ -403,7 +404,7 @@ impl Run {
             }
             sender.outbox.unparked(&queue, &moved, true);
         }
-        sender.log_wakes = Time::ZERO;
+        self.senders[index].log_wakes = Time::ZERO;
     }
 
     /// Does what `wattle message outbox drop` does to the queues of one node.

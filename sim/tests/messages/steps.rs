@@ -22,7 +22,7 @@ const STEPS: usize = 80;
 const PATIENCE: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+pub(crate) enum Step {
     Sell,
     SellMany,
     SellPoison,
@@ -44,6 +44,7 @@ enum Step {
     Retry,
     DropParked,
     DropAll,
+    DropUnsubscribed,
     Move,
     Replay,
     Dismiss,
@@ -90,6 +91,7 @@ impl Run {
         for _ in 0..STEPS {
             let (step, ..) =
                 *steps.choose_weighted(&mut self.rng, |(_, weight, _)| *weight).unwrap();
+            let step = self.substitute.filter(|(old, _)| *old == step).map_or(step, |(_, new)| new);
             self.note(format!("== {step:?}"));
             self.take(step);
 
@@ -160,6 +162,11 @@ impl Run {
             }
             Step::DropParked => self.drop(reader, false),
             Step::DropAll => self.drop(reader, true),
+            Step::DropUnsubscribed => {
+                self.end_wait(reader);
+                self.fates(reader).for_each(|fate| fate.may_be_dropped = true);
+                self.drop_unsubscribed(&self.plan.group(reader));
+            }
             Step::Move => self.hand_over(),
             Step::Replay => self.replay(reader),
             Step::Dismiss => self.dismiss(reader),
@@ -357,6 +364,10 @@ impl Run {
         self.order(&Order::Record);
     }
 
+    fn drop_unsubscribed(&mut self, group: &Group) {
+        self.order(&Order::Drop(format!("{group}:subscription=none").parse().unwrap()));
+    }
+
     /// Moves the changing reader's messages to the warehouse, or those of the office's former group to its present one.
     fn hand_over(&mut self) {
         let reader = self.plan.changing;
@@ -454,4 +465,27 @@ fn a_logs_session_ends_whenever_it_forgets_its_changes() {
     run.open_log();
     let third = sessions(&run);
     assert!(third != first && third != second && third[0].name == first[0].name);
+}
+
+#[test]
+fn ending_a_wait_drops_no_message_that_is_on_its_way_to_another_group() {
+    for turns in 0..15 {
+        let mut run = Run::with_two_groups(3, None);
+        run.fault_rate = 0.0;
+        run.older = None;
+        run.plan.keep = Duration::MAX;
+        run.plan.max_messages = None;
+        run.declare();
+        run.open_log();
+        run.sell(20..21, 0, true);
+        run.pass(100, Duration::from_millis(100));
+
+        run.plan.division = Some([0, 1, 1]);
+        run.declare();
+        run.pass(turns, Duration::from_millis(100));
+        run.drop_unsubscribed(&groups(Reader::Office)[0]);
+        run.check_end();
+        assert!(run.violation.is_none(), "{:?}", run.violation);
+        assert_eq!(run.receiver.booked(Reader::Office).len(), 20);
+    }
 }

@@ -1,18 +1,55 @@
 //! An operator's changes: retrying and deleting messages.
 
+use wattle_contracts::id::Subject;
 use wattle_contracts::message::Group;
 
 use super::carried::Unhandled;
-use super::{Origin, Outbox, OutboxTime, Queue, QueueKey, cost};
+use super::{Origin, Outbox, OutboxTime, Queue, QueueKey, Reach, cost};
 
 impl Outbox {
     /// Requeues each message that is parked for `group`, with a new sequence and a full lifetime.
     /// Returns the old and new sequences, for the driver to store and then pass to
     /// [`Outbox::unparked`]. Meanwhile the messages don't count as parked, so no other operation
-    /// takes them.
-    pub fn unpark(&mut self, time: OutboxTime, group: &Group) -> Vec<(u64, u64)> {
-        let parked = self.queues_mut(group).flat_map(Queue::take_parked).collect();
+    /// takes them. [Copies without a handler](Outbox::copies_without_handler) stay parked.
+    pub fn unpark(
+        &mut self,
+        time: OutboxTime,
+        group: &Group,
+        reach: &impl Reach,
+    ) -> Vec<(u64, u64)> {
+        let parked = self.parked_for(group);
+        let parked = parked
+            .filter(|(own, subject)| !self.is_copy_without_handler(group, *own, subject, reach));
+        let mut parked: Vec<u64> = parked.map(|(own, _)| own).collect();
+        parked.retain(|own| {
+            let queue = self.queues.get_mut(&self.carried.key(group, *own));
+            queue.is_some_and(|queue| queue.take_one_parked(*own))
+        });
         self.requeue(time, group, parked)
+    }
+
+    /// Number of parked messages from bundles for which `group` has no handler. A retry here would deliver nothing, and only
+    /// their publisher can hand them to another group.
+    pub fn copies_without_handler(&self, group: &Group, reach: &impl Reach) -> usize {
+        let parked = self.parked_for(group);
+        parked
+            .filter(|(own, subject)| self.is_copy_without_handler(group, *own, subject, reach))
+            .count()
+    }
+
+    pub(super) fn is_copy_without_handler(
+        &self,
+        group: &Group,
+        own: u64,
+        subject: &Subject,
+        reach: &impl Reach,
+    ) -> bool {
+        self.carried.origins.get(own).is_some() && !reach.has_handler(group, subject)
+    }
+
+    fn parked_for<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (u64, &'a Subject)> {
+        let queues = self.included_queues(group).filter(move |(key, _)| key.group == *group);
+        queues.flat_map(|(_, queue)| queue.parked()).map(|(own, subject, _)| (own, subject))
     }
 
     /// Like [`Outbox::unpark`], for `parked` messages that were taken from their queues.

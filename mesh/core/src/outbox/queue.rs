@@ -51,6 +51,8 @@ pub(super) struct Queue {
     parked: BTreeMap<u64, Parked>,
     /// The parked messages whose requeueing or deletion is being stored.
     leaving: BTreeMap<u64, Parked>,
+    /// The messages that [`Queue::settle_any`] has parked, until that is on disk.
+    parking: BTreeSet<u64>,
     expired: u64,
     /// The settings of its subscriptions, as of the last delivery.
     retries: Retries,
@@ -216,7 +218,8 @@ impl Queue {
         let handled = handled.min(sending.sequences.len());
         let (done, rest) = sending.sequences.split_at_checked(handled).unwrap_or_default();
         for sequence in done {
-            self.settle(&sending.group, *sequence, Settled::Handled, actions);
+            // The answer to a bundle may have parked it during this delivery.
+            self.settle_any(&sending.group, *sequence, Settled::Handled, actions);
         }
         if !matches!(reply.stopped, Some(DeliveryStop::Busy(_))) {
             self.doubt.retain(|sequence| !rest.contains(sequence));
@@ -318,6 +321,10 @@ impl Queue {
     }
 
     pub(super) fn settled(&mut self, sequence: u64, how: Settled, next: u64) {
+        self.parking.remove(&sequence);
+        if !matches!(how, Settled::Parked(_)) {
+            self.parked.remove(&sequence);
+        }
         match (how, self.remove(sequence, next)) {
             (Settled::Expired, _) => self.expired = self.expired.saturating_add(1),
             (Settled::Parked(why), Some(entry)) => self.park(sequence, entry.subject, why),

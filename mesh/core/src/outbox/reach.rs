@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::{CellName, NodeId, Subject};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_contracts::record::Retries;
 
@@ -27,6 +27,10 @@ pub trait Reach {
     /// Whether that holds for all known nodes.
     fn all_read_envelopes(&self) -> bool {
         false
+    }
+    /// See [`MessageRouter::has_handler`](super::MessageRouter::has_handler).
+    fn has_handler(&self, _: &Group, _: &Subject) -> bool {
+        true
     }
     /// The settings of a group's subscriptions.
     fn retries(&self, _: &Group) -> Retries {

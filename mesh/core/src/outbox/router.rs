@@ -356,6 +356,18 @@ impl<'a> MessageRouter<'a> {
         self.subscriptions.versions_of(app).next().is_none()
     }
 
+    /// Whether `group` exists, and each of its nodes refuses `subject`.
+    pub(super) fn refuses(&self, group: &Group, subject: &Subject) -> bool {
+        self.subscriptions.component(group).is_some()
+            && self.is_uniform(&group.app)
+            && !self.subscriptions.takes(group, subject)
+    }
+
+    /// Whether a message that waits for `group` has a handler.
+    pub fn has_handler(&self, group: &Group, subject: &Subject) -> bool {
+        self.handler(group, self.me).is_some() && !self.refuses(group, subject)
+    }
+
     /// The limits of a messaging provider. A shorter `keep` counts only once this node runs its version, so that an
     /// update that fails expires nothing.
     pub fn limits(&self, provider: &ComponentId, config: &Config) -> Option<QueueLimits> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use wattle_contracts::id::Subject;
 use wattle_contracts::message::Group;
 
-use super::{Outbox, OutboxTime, Queue, QueueKey, Settled};
+use super::{Outbox, OutboxTime, Queue, QueueKey, Reach, Settled};
 use crate::time::Time;
 
 /// The reason with which a skipped message is parked.
@@ -58,6 +58,12 @@ pub enum MessageError {
     /// Skipping it here would not keep it from its handler.
     #[error("it crosses an air gap, and a bundle may have it already: skip it on the other side")]
     AcrossGap,
+    /// See [`Outbox::copies_without_handler`].
+    #[error(
+        "it came in a bundle, and its group no longer subscribes to its subject: subscribe again, or drop it. If another \
+         group has taken its place, its sender lists it under that group after the next bundle"
+    )]
+    NoHandler,
     /// It must not overtake this earlier message.
     #[error("it waits behind message {0} of its subject: retry or skip that one")]
     Behind(u64),
@@ -128,7 +134,16 @@ impl Outbox {
         time: OutboxTime,
         group: &Group,
         sequence: u64,
+        reach: &impl Reach,
     ) -> Result<Vec<(u64, u64)>, MessageError> {
+        let queue = self.queues.get(&self.carried.key(group, sequence));
+        let subject = queue.and_then(|queue| queue.subject(sequence));
+        if subject
+            .is_some_and(|subject| self.is_copy_without_handler(group, sequence, &subject, reach))
+        {
+            return Err(MessageError::NoHandler);
+        }
+
         let (queue, _) = self.idle(group, sequence)?;
         if queue.take_one_parked(sequence) {
             return Ok(self.requeue(time, group, vec![sequence]));
@@ -185,7 +200,7 @@ mod tests {
     use wattle_contracts::message::{DeliveryReply, DeliveryStop, GroupSite};
 
     use super::*;
-    use crate::outbox::{Action, Config, Reach, SendOutcome, Sending};
+    use crate::outbox::{Action, Config, SendOutcome, Sending};
 
     const TIME: OutboxTime = OutboxTime(0);
 
@@ -242,13 +257,13 @@ mod tests {
         let first = sent(&mut outbox).remove(0);
         assert_eq!(outbox.skip(group, 1), Err(MessageError::InFlight));
         assert_eq!(outbox.drop_one(group, 2), Err(MessageError::InFlight));
-        assert_eq!(outbox.retry_one(TIME, group, 1), Err(MessageError::InFlight));
+        assert_eq!(outbox.retry_one(TIME, group, 1, &OneNode), Err(MessageError::InFlight));
 
         fail(&mut outbox, &first);
-        assert_eq!(outbox.retry_one(TIME, group, 2), Err(MessageError::Behind(1)));
+        assert_eq!(outbox.retry_one(TIME, group, 2, &OneNode), Err(MessageError::Behind(1)));
         assert!(sent(&mut outbox).is_empty());
-        assert_eq!(outbox.retry_one(TIME, group, 1), Ok(Vec::new()));
-        assert_eq!(outbox.retry_one(TIME, group, 1), Err(MessageError::NotDelayed));
+        assert_eq!(outbox.retry_one(TIME, group, 1, &OneNode), Ok(Vec::new()));
+        assert_eq!(outbox.retry_one(TIME, group, 1, &OneNode), Err(MessageError::NotDelayed));
         let second = sent(&mut outbox).remove(0);
         fail(&mut outbox, &second);
 
@@ -256,7 +271,7 @@ mod tests {
         assert_eq!(outbox.drop_one(group, 1), Err(MessageError::Gone));
         outbox.settled(group, 1, how);
         assert_eq!(sent(&mut outbox)[0].sequences, [2]);
-        assert_eq!(outbox.retry_one(TIME, group, 1), Ok(vec![(1, 3)]));
+        assert_eq!(outbox.retry_one(TIME, group, 1, &OneNode), Ok(vec![(1, 3)]));
     }
 
     #[test]

@@ -93,7 +93,9 @@ impl Messenger {
         sequence: u64,
     ) -> Result<Option<u64>, ChangeError> {
         let time = self.time();
-        let moved = self.between_attempts(|outbox| outbox.retry_one(time, queue, sequence)).await?;
+        let reach = self.reach();
+        let moved =
+            self.between_attempts(|outbox| outbox.retry_one(time, queue, sequence, &reach)).await?;
         let new = moved.first().map(|(_, new)| *new);
         self.store_requeued(queue, moved, time).await?;
         Ok(new)
@@ -102,8 +104,15 @@ impl Messenger {
     /// Moves the parked messages of `group` to the end of its queue, and returns their number.
     pub async fn retry_parked(&self, group: &Group) -> Result<usize, StoreError> {
         let time = self.time();
-        let moved = self.outbox().0.unpark(time, group);
+        let reach = self.reach();
+        let moved = self.outbox().0.unpark(time, group, &reach);
         self.store_requeued(group, moved, time).await
+    }
+
+    /// See [`Outbox::copies_without_handler`].
+    pub fn copies_without_handler(&self, group: &Group) -> usize {
+        let reach = self.reach();
+        self.outbox().0.copies_without_handler(group, &reach)
     }
 
     async fn store_requeued(

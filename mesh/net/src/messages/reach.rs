@@ -127,6 +127,10 @@ impl Reach for ReachNow {
         self.router().is_closed(site)
     }
 
+    fn has_handler(&self, group: &Group, subject: &Subject) -> bool {
+        self.router().has_handler(group, subject)
+    }
+
     fn gap(&self, group: &Group) -> Option<Gap> {
         self.router().gap(group)
     }

@@ -1,6 +1,7 @@
 //! Published messages, and those that wait for their subscribers.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, Labels, NodeId, Subject};
@@ -127,6 +128,9 @@ pub struct ParkedChange {
     pub group: Group,
     /// The number of messages affected.
     pub messages: u64,
+    /// The number of messages from bundles that a retry has left parked, if any: the group no longer subscribes to them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_parked: Option<NonZeroU64>,
 }
 
 impl OutboxGroup {

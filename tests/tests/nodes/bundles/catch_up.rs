@@ -168,6 +168,9 @@ async fn a_rename_by_stick_repeats_nothing_and_leaves_no_copy_of_a_parked_messag
     // One bundle brings the ship both results, and the new name.
     gap.office.verb(["sql", "chain/books", "CREATE TABLE fixed AS SELECT '2'"]).await.ok();
     gap.office.apply(&named("ledger").write(&gap.mesh, "chain.toml").await).await.ok();
+    let refused = gap.office.verb(["message", "outbox", "retry", "chain/books"]).await;
+    assert!(refused.code == Some(1) && refused.stderr.contains("at their sender"), "{refused:?}");
+    parked_for(&gap.office, "chain/books", 1).await;
     carry_until(&gap, "1").await;
     parked_for(&gap.ship, "chain/ledger", 1).await;
     sell_at(&gap, "chain/till", "3").await;
@@ -304,4 +307,37 @@ async fn the_first_answer_tells_the_office_of_a_gap_and_of_its_dismissal() {
     one_trip_shows(true).await;
     gap.ship.verb(["message", "outbox", "dismiss", "chain/books"]).await.ok();
     one_trip_shows(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ship_drops_only_the_messages_without_a_subscriber_and_recalls_their_copies() {
+    let both = MANIFEST.replace("[\"sales\"]", "[\"sales\", \"notes\"]");
+    let gap = ship_and_office(ManifestText::new(both)).await;
+    let note = format!("\"begin; publish notes {}; commit\"", book("note"));
+    gap.ship.call("chain/till", "run", &note).await.unwrap();
+    sell_at(&gap, "chain/till", "1").await;
+    waits(&gap.ship, "chain/books", 2, "hq").await;
+
+    // The provider still allows both subjects.
+    let narrowed = MANIFEST.replacen("[\"sales\"]", "[\"sales\", \"notes\"]", 1);
+    gap.office.apply(&ManifestText::new(narrowed).write(&gap.mesh, "chain.toml").await).await.ok();
+    carry_until(&gap, "1").await;
+    waits(&gap.office, "chain/books", 1, "").await;
+    gap.trip().await;
+    sell_at(&gap, "chain/till", "2").await;
+    waits(&gap.ship, "chain/books", 2, "hq").await;
+
+    let queue = "chain/books:subscription=none";
+    let said = gap.ship.verb(["message", "outbox", "drop", queue, "--waiting"]).await.ok();
+    assert!(said.starts_with("1 of"), "{said}");
+    carry_until(&gap, "1 2").await;
+    eventually("the copy is recalled", PATIENCE, async || {
+        gap.trip().await;
+        let listed = gap.office.verb(["outbox", "waiting", "chain/books", "--here"]).await.ok();
+        holds(!listed.contains("notes"), listed)
+    })
+    .await;
+    waits(&gap.office, "chain/books", 0, "").await;
+    gap.trip().await;
+    becomes(&gap.ship, "chain/shop", "SELECT count(*) FROM wattle_outbox", "0").await;
 }

@@ -64,14 +64,14 @@ pub(super) async fn becomes(node: &TestNode, store: &str, query: &str, expected:
     .await;
 }
 
-/// Waits until `count` messages of `group` wait on `node`, for a bundle to `cell` if there are any.
+/// Waits until `count` messages of `group` wait on `node`, for a bundle to `cell` if there are any. An empty name means no bundle.
 pub(super) async fn waits(node: &TestNode, group: &str, count: u64, cell: &str) {
     eventually(&format!("{count} wait on {}", node.name()), PATIENCE, async || {
         let listed: Value = node.verb(["outbox", "--here", "--json"]).await.json();
         let mut queues = listed["groups"].as_array().unwrap().iter();
         let queue = queues.find(|one| one["group"] == group).unwrap_or(&Value::Null);
         let is_right = queue["waiting"].as_u64().unwrap_or(0) == count
-            && (count == 0 || queue["bundle"]["cell"] == cell);
+            && (count == 0 || queue["bundle"]["cell"].as_str().unwrap_or("") == cell);
         holds(is_right, queue.clone())
     })
     .await;

@@ -134,8 +134,7 @@ impl Outbox {
         let was_restored = Epoch::of(self.next) != Epoch::INITIAL;
         let judge = |own: u64| {
             let sequence = self.carried.in_stream(own);
-            // Only a restore of this node, or of the publisher, lets a withheld message wait again. A crash can undo the
-            // withdrawal of a recalled one.
+            // Only a restore of this node, or of the publisher, lets a withheld or recalled message wait again.
             let is_hole = |at: &Position| match self.carried.custody_of(key) {
                 _ if is_from_backup(own) => at.may_have_skipped(sequence) && !is_checked(own),
                 Some(custody) if Epoch::of(sequence) != Epoch::of(custody.pass.last) => {
@@ -144,7 +143,7 @@ impl Outbox {
                 Some(_) => {
                     at.has_skipped(sequence) || (was_restored && at.holes().contains(sequence))
                 }
-                None => at.recalled().contains_exactly(sequence),
+                None => false,
             };
             Some((own, judge_waiting(positions, sequence, is_hole)?))
         };

@@ -15,7 +15,7 @@ use wattle_contracts::wire;
 
 use super::position::Position;
 use super::{Carried, QueueKey, Row, Stream, StreamRow};
-use crate::outbox::{Action, Epoch, Outbox, Settled};
+use crate::outbox::{Action, Epoch, Outbox, Queue, Settled};
 use crate::time::Time;
 
 /// Maximum number of remembered ranges of one queue. The oldest is forgotten.
@@ -106,11 +106,13 @@ impl Outbox {
             ranges.map(|(first, last)| *first..=*last).filter(is_due).collect();
 
         let queue = self.queues.get(key).filter(|_| !runs.is_empty());
-        for own in queue.into_iter().flat_map(|it| it.sequences().chain(it.set_aside())) {
-            if !self.is_withdrawn(own, &key.group) {
-                let sequence = self.carried.in_stream(own);
-                runs.remove(sequence..=sequence);
+        for own in queue.into_iter().flat_map(Queue::all_held) {
+            let sequence = self.carried.in_stream(own);
+            // Until its deletion is on disk, a crash would let it wait again. Without the others, it would overtake their messages.
+            if runs.contains(&sequence) && self.is_withdrawn(own, &key.group) {
+                return Vec::new();
             }
+            runs.remove(sequence..=sequence);
         }
         runs.into_iter().filter(is_due).take(MAX_RECALLED).map(RangeInclusive::into_inner).collect()
     }

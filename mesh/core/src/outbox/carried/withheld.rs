@@ -52,13 +52,8 @@ impl Runs {
 
     /// Like [`Runs::contains`], without a last run that may stand for several.
     pub(super) fn contains_exactly(&self, sequence: u64) -> bool {
-        self.contains(sequence) && sequence <= self.exact_until()
-    }
-
-    /// The last sequence before that run.
-    fn exact_until(&self) -> u64 {
         let joined = self.0.last().filter(|_| self.0.len() == MAX_RUNS);
-        joined.map_or(u64::MAX, |joined| joined.start().saturating_sub(1))
+        self.contains(sequence) && joined.is_none_or(|joined| sequence < *joined.start())
     }
 
     pub(super) fn insert(&mut self, run: RangeInclusive<u64>) {
@@ -179,12 +174,9 @@ impl Outbox {
             envelopes.filter(|(_, it)| *floor < oldest || it.settled_from.is_some())
         {
             let sequence = carried.in_stream(*own);
-            // The subscriber's node would have to remember each message of a joined run singly, and for good.
-            let recalled =
-                custody.recalled.within(0..=sequence.min(custody.recalled.exact_until()));
             let previous = queue.unhandled_before(*own).map(|before| carried.in_stream(before));
             let unhandled = [
-                recalled.last().map(|run| *run.end()),
+                custody.recalled.within(0..=sequence).last().map(|run| *run.end()),
                 previous,
                 carried.retried_in(key, 0..=sequence).next_back(),
                 custody.holes.within(0..=sequence).last().map(|hole| *hole.end()),

@@ -15,7 +15,7 @@ pub use self::scope::{LogSession, Remaining};
 use super::catch_up::CatchUp;
 use super::retention::Pruning;
 use super::store::{Part, Progress, Request, Row, Scan, State};
-use super::{Load, Log, LogContext, LogOutput, RETRY_DELAY, lacks_subscription};
+use super::{Load, Log, LogContext, LogOutput, RETRY_DELAY, bereft_queue, lacks_subscription};
 use crate::outbox::{Outbox, QueueKey};
 
 /// An operator's order for the logs of a node.
@@ -183,6 +183,18 @@ impl Log {
         let recipients = self.check(row, cx).and_then(|checked| checked.recipients(cx).ok());
         let recipients = recipients.into_iter().flatten();
         recipients.filter(|queue| group.is_none_or(|group| group.includes(queue))).collect()
+    }
+
+    /// Whether `group` refuses `row`, and no other group is about to get it from there.
+    fn is_abandoned(&self, row: &Row, group: &Group, cx: LogContext<'_>) -> bool {
+        let Ok(subject) = row.subject.parse() else { return false };
+        let lacks_row = |other: &Group| !row.progress.keys().any(|queue| other.includes(queue));
+        // The history may be behind the records.
+        let may_get_row = |other: &Group| {
+            other == group || (self.history.succeeds(other, group, &subject) && lacks_row(other))
+        };
+        cx.routes.router().refuses(group, &subject)
+            && !self.history.current(&subject).into_iter().any(may_get_row)
     }
 
     /// Lets `row` wait for `queues`, and returns the number of those that it did not wait for.
@@ -407,11 +419,19 @@ impl Outbox {
                 count
             }
             Order::Drop(group) => {
-                let open = open_in(group, row);
+                let mut open = open_in(group, row);
+                // A row that crosses an air gap is not set aside when it loses its subscriber.
+                let declared = group.declared();
+                if *group == bereft_queue(&declared) && log.is_abandoned(row, &declared, cx) {
+                    open = open_in(&declared, row);
+                    open.retain(|(queue, it)| queue == group || it.state != State::Parked);
+                }
                 for (queue, progress) in &open {
                     self.withdraw_row(log, &row.key, queue, out);
-                    // The command frees this node's space. A copy that has crossed an air gap is still delivered.
-                    self.carried.spare_up_to(&QueueKey::own(queue.clone()), self.next);
+                    // A copy that has crossed is still delivered. It is recalled only if it would wait there for good.
+                    if group.includes(queue) {
+                        self.carried.spare_up_to(&QueueKey::own(queue.clone()), self.next);
+                    }
                     let dropped =
                         Progress { state: State::Dropped, note: String::new(), ..progress.clone() };
                     log.record(row, queue, Some(dropped));

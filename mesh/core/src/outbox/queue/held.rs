@@ -84,9 +84,13 @@ impl Queue {
                 parked.why.clone_from(why);
                 true
             }
+            (Settled::Handled, None) => self.parking.remove(&sequence),
             _ => self.parked.remove(&sequence).is_some(),
         };
         if was_parked || self.begin_settling(sequence) {
+            if !was_parked && matches!(how, Settled::Parked(_)) {
+                self.parking.insert(sequence);
+            }
             actions.push(Action::Settle { group: group.clone(), sequence, how });
         }
     }
@@ -94,6 +98,11 @@ impl Queue {
     /// Whether it holds space for the message.
     pub(in crate::outbox) fn holds(&self, sequence: u64) -> bool {
         self.held.iter().any(|(_, held)| held.get(sequence).is_some())
+    }
+
+    /// The messages that it [holds](Queue::holds), in no order.
+    pub(in crate::outbox) fn all_held(&self) -> impl Iterator<Item = u64> {
+        self.held.iter().flat_map(|(_, held)| held.keys())
     }
 
     /// The last failure of a parked message.

@@ -351,7 +351,9 @@ fn a_message_that_is_parked_across_the_gap_stays_with_its_publisher_until_its_re
     subscriber.failing = "a".parse().ok();
     site.take(&publisher.pack(&[], None));
     site.deliver(&mut subscriber, 1);
-    let [(old, new)] = site.outbox.unpark(OutboxTime(0), &office())[..] else { panic!() };
+    let [(old, new)] = site.outbox.unpark(OutboxTime(0), &office(), &site.side)[..] else {
+        panic!()
+    };
     site.store(new, None, "a".parse().unwrap(), 0);
     site.outbox.unparked(&office(), &[(old, new)], true);
     for _ in 0..2 {

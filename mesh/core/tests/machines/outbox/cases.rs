@@ -93,7 +93,7 @@ fn a_message_that_fails_too_often_is_parked_and_the_next_one_goes() {
     assert_eq!((status.waiting, status.parked), (1, 1));
     assert_eq!(outbox.parked(OutboxTime(5)).next().unwrap().why, "no");
 
-    let moved = outbox.unpark(OutboxTime(5), &group());
+    let moved = outbox.unpark(OutboxTime(5), &group(), &roads);
     assert_eq!(moved, [(first, second + 1)]);
     outbox.unparked(&group(), &moved, true);
     let status = &outbox.status(OutboxTime(5))[0];
@@ -227,10 +227,10 @@ fn a_parked_message_is_requeued_once() {
     answered(&mut outbox, 1, sending(&actions), DeliveryReply { handled: 0, stopped });
     outbox.settled(&group(), first, Settled::Parked("no".into()));
 
-    let moved = outbox.unpark(OutboxTime(5), &group());
+    let moved = outbox.unpark(OutboxTime(5), &group(), &roads);
     assert_eq!(moved, [(first, first + 1)]);
     // While that is being written, no retry, drop or expiry finds the message.
-    assert_eq!(outbox.unpark(OutboxTime(5), &group()), []);
+    assert_eq!(outbox.unpark(OutboxTime(5), &group(), &roads), []);
     assert_eq!(outbox.take_parked(&group()), [] as [u64; 0]);
     let old = Config::default().max_age.as_millis() as u64;
     assert_eq!(stepped(&mut outbox, old * 2, &roads), []);
@@ -241,9 +241,12 @@ fn a_parked_message_is_requeued_once() {
     assert_eq!(outbox.parked(OutboxTime(5)).next().unwrap().why, "no");
 
     let taken = outbox.take_parked(&group());
-    assert_eq!((taken.as_slice(), outbox.unpark(OutboxTime(5), &group())), (&[first][..], vec![]));
+    assert_eq!(
+        (taken.as_slice(), outbox.unpark(OutboxTime(5), &group(), &roads)),
+        (&[first][..], vec![])
+    );
     outbox.dropped(&group(), &taken, false);
-    let moved = outbox.unpark(OutboxTime(5), &group());
+    let moved = outbox.unpark(OutboxTime(5), &group(), &roads);
     assert_eq!(moved, [(first, first + 2)]);
     outbox.unparked(&group(), &moved, true);
     let status = &outbox.status(OutboxTime(5))[0];

@@ -324,9 +324,7 @@ impl Outbox {
             // Deliveries that are refused for good would use up the queue's window and memory, and so stop its other subjects.
             let aside = bereft_queue(&group);
             let is_parked = row.progress.get(&queue).is_some_and(|it| it.state == State::Parked);
-            let is_refused = subscriptions.component(&group).is_some()
-                && cx.routes.router().is_uniform(&group.app)
-                && !is_carried(&queue, cx);
+            let is_refused = cx.routes.router().refuses(&group, subject) && !is_carried(&queue, cx);
             if to.is_empty() && is_refused && !is_parked && !lacks_subscription(&queue) {
                 to.push(&aside);
             }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn upgraded(seed: u8, is_far: bool) -> Holder {
-    let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..config() });
+    let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..Config::default() });
     holder.side.is_upgraded = true;
     holder
 }
@@ -121,11 +121,7 @@ fn a_hole_ends_with_its_message_and_is_never_named_to_an_older_node() {
 
 #[test]
 fn a_parked_message_among_too_many_holes_is_not_confirmed() {
-    let [mut publisher, mut site] = [(1, true), (2, false)].map(|(seed, is_far)| {
-        let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..Config::default() });
-        holder.side.is_upgraded = true;
-        holder
-    });
+    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
     let mut subscriber = failing();
     for _ in 0..300 {
         publisher.publish("a", 0, None);
@@ -144,4 +140,65 @@ fn a_parked_message_among_too_many_holes_is_not_confirmed() {
     site.deliver(&mut subscriber, 2);
     publisher.confirm(&site.holdings());
     assert_eq!((publisher.status().waiting, publisher.status().parked), (0, 300));
+}
+
+#[test]
+fn a_restored_publisher_delivers_each_recalled_message_by_line_however_many_there_were() {
+    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    let mut subscriber = failing();
+    for _ in 0..300 {
+        publisher.publish("a", 0, None);
+        publisher.publish("b", 1, None);
+    }
+    let backup = publisher.messages.clone();
+    carry(&mut publisher, &[], &mut site);
+    site.deliver(&mut subscriber, 400);
+    publisher.confirm(&site.holdings());
+
+    // A retry recalls the parked copies. Their successors never leave.
+    let moved = publisher.outbox.unpark(OutboxTime(0), &office(), &publisher.side);
+    publisher.outbox.unparked(&office(), &moved, true);
+    for sequence in publisher.outbox.drop_waiting(&office()) {
+        publisher.outbox.settled(&office(), sequence, Settled::Handled);
+    }
+    publisher.publish("b", 2, None);
+    site.take(&publisher.pack(&site.holdings(), None));
+    site.deliver(&mut subscriber, 2);
+    assert_eq!((site.status().parked, numbers(&subscriber).last()), (0, Some(&2)));
+
+    publisher.messages = backup;
+    publisher.next = 1 << 60;
+    publisher.restart();
+    publisher.side.is_far = false;
+    subscriber.failing = None;
+    subscriber.handled.clear();
+    publisher.deliver(&mut subscriber, 400);
+    assert_eq!(numbers(&subscriber), [0; 300]);
+}
+
+#[test]
+fn a_message_that_an_answer_parks_while_the_line_delivers_it_leaves_the_outbox() {
+    for is_parked_on_disk in [false, true] {
+        let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+        publisher.publish("a", 0, None);
+        carry(&mut publisher, &[], &mut site);
+        site.deliver(&mut failing(), 2);
+
+        publisher.side.is_far = false;
+        let mut actions = Vec::new();
+        publisher.outbox.step(at(0), OutboxTime(0), &publisher.side, &mut actions);
+        let sending = publisher.act(std::mem::take(&mut actions)).remove(0);
+        publisher.outbox.confirm(publisher.id(), &site.holdings(), &publisher.side, &mut actions);
+        if is_parked_on_disk {
+            publisher.act(std::mem::take(&mut actions));
+            assert_eq!(publisher.status().parked, 1);
+        }
+
+        let handled = SendOutcome::Answered(DeliveryReply { handled: 1, stopped: None });
+        let mut random = SmallRng::seed_from_u64(1);
+        publisher.outbox.outcome(at(0), &sending, handled, &mut random, &mut actions);
+        publisher.act(actions);
+        assert!(publisher.outbox.is_empty() && publisher.messages.is_empty());
+        assert_eq!(publisher.status().parked, 0);
+    }
 }
