@@ -216,6 +216,11 @@ impl Change {
             let what = if change == OutboxChange::Retry { "tried again" } else { "dropped" };
             print(&format!("{messages} of {group} {what}\n{}", holders.gaps(&unanswered)))?;
         }
+        if change == OutboxChange::DropAll && unanswered.iter().any(|one| one.holder.across_gap) {
+            eprintln!(
+                "note: this command does not travel in bundles; for the messages from across an air gap, run it there too"
+            );
+        }
         if !holders.is_confirmed(scope, &unanswered) {
             bail!(
                 "not all nodes have confirmed this, so messages may remain there; run it again when they respond, \

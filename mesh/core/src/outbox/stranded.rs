@@ -10,6 +10,7 @@ use wattle_contracts::id::{LabelSelector, LocalName, SubjectPattern};
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{App, BridgeDirection, ProviderKind};
 
+use super::Subscriptions;
 use super::log::bereft_queue;
 
 /// Maximum number of patterns that a warning lists.
@@ -37,30 +38,22 @@ pub fn receiver_warnings<'a>(
         if after.is_some() {
             lost.extend(receiver.brokered.iter().filter(|one| !takes(successor, one)).cloned());
         }
-        if !lost.is_empty() {
-            // A group that took these subjects before has its own copies of the messages.
-            let is_heir = |(name, heir): &(&LocalName, &Receiver<'_>)| {
-                lost.iter().all(|one| takes(Some(heir), one) && !takes(previous.get(*name), one))
-            };
-            let is_rival = |(other, one): &(&LocalName, &Receiver<'_>)| {
-                *other != name
-                    && lost.iter().any(|it| takes(Some(one), it) && !takes(next.get(*other), it))
-            };
-            let rivals: Vec<_> = previous.iter().filter(is_rival).collect();
-            // As in a log, only the component tells which of several groups an heir succeeds.
-            let succeeds = |(_, heir): &(&LocalName, &Receiver<'_>)| {
-                rivals.iter().all(|(_, rival)| {
-                    heir.component == receiver.component && heir.component != rival.component
-                })
-            };
-            let heirs = next.iter().filter(is_heir).filter(succeeds);
-            let heir = heirs.min_by_key(|(_, heir)| heir.component != receiver.component);
+
+        // The command that deletes the messages of a removed group covers all its subjects, so they share one warning.
+        let mut by_heir = BTreeMap::<_, BTreeSet<SubjectPattern>>::new();
+        for one in &lost {
+            let judged = lost.iter().filter(|other| successor.is_none() || *other == one);
+            let heir = heir_of(name, &judged.collect::<Vec<_>>(), &previous, &next);
+            by_heir.entry(heir).or_default().insert(one.clone());
+        }
+        for (heir, lost) in by_heir {
             let loss = LostSubjects {
                 group: &group,
-                heir: heir.map(|(name, _)| Group::new(before.name.clone(), name.clone())),
+                heir: heir.map(|name| Group::new(before.name.clone(), name.clone())),
                 is_removed: successor.is_none(),
                 is_published: !receiver.lost(&continuing, successor).is_empty(),
                 kept: successor.into_iter().flat_map(Receiver::patterns).collect(),
+                has_sites: Subscriptions::new(after).has_sites(),
                 lost: &lost,
             };
             warnings.push(loss.to_string());
@@ -72,6 +65,32 @@ pub fn receiver_warnings<'a>(
     }
     warnings.extend(after.into_iter().flat_map(|after| left_rows(before, after)));
     warnings
+}
+
+/// The group among `next` that takes all of `lost` over from the group `name`.
+fn heir_of<'a>(
+    name: &LocalName,
+    lost: &[&SubjectPattern],
+    previous: &BTreeMap<LocalName, Receiver<'_>>,
+    next: &'a BTreeMap<LocalName, Receiver<'_>>,
+) -> Option<&'a LocalName> {
+    let receiver = previous.get(name)?;
+    // A group that took these subjects before has its own copies of the messages.
+    let is_heir = |(name, heir): &(&LocalName, &Receiver<'_>)| {
+        lost.iter().all(|one| takes(Some(heir), one) && !takes(previous.get(*name), one))
+    };
+    let is_rival = |(other, one): &(&LocalName, &Receiver<'_>)| {
+        *other != name && lost.iter().any(|it| takes(Some(one), it) && !takes(next.get(*other), it))
+    };
+    let rivals: Vec<_> = previous.iter().filter(is_rival).collect();
+    // As in a log, only the component tells which of several groups an heir succeeds.
+    let succeeds = |(_, heir): &(&LocalName, &Receiver<'_>)| {
+        rivals.iter().all(|(_, rival)| {
+            heir.component == receiver.component && heir.component != rival.component
+        })
+    };
+    let heirs = next.iter().filter(is_heir).filter(succeeds);
+    heirs.min_by_key(|(_, heir)| heir.component != receiver.component).map(|(name, _)| name)
 }
 
 /// The subjects that may enter the mesh.
@@ -185,6 +204,8 @@ struct LostSubjects<'a> {
     /// The patterns that the group would have.
     kept: Vec<&'a SubjectPattern>,
     is_removed: bool,
+    /// Whether its app has per-site parts, so that it accepts the messages for earlier versions.
+    has_sites: bool,
     /// Whether such messages can still be published afterwards.
     is_published: bool,
     /// A group that would begin to take all of them.
@@ -193,7 +214,7 @@ struct LostSubjects<'a> {
 
 impl fmt::Display for LostSubjects<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { group, lost, kept, is_removed, is_published, heir } = self;
+        let Self { group, lost, kept, is_removed, has_sites, is_published, heir } = self;
         write!(f, "the group `{group}` stops receiving {}", listed(lost.iter()))?;
         let is_partly_kept = |kept: &&SubjectPattern| {
             lost.iter().any(|one| one.intersection(kept).is_some() && !one.is_covered_by([*kept]))
@@ -219,7 +240,13 @@ impl fmt::Display for LostSubjects<'_> {
             "{which} in its queue for as long as `keep` says, and a later subscription that matches \
              gets them. To hand them to an existing one: wattle message outbox move {group} TO_GROUP; to \
              delete them: wattle message outbox drop {dropped} --waiting --everywhere"
-        )
+        )?;
+        if *has_sites && !is_removed {
+            f.write_str(
+                ". Since the app has `per`, the group may still get those that wait already",
+            )?;
+        }
+        Ok(())
     }
 }
 

@@ -103,7 +103,7 @@ fn a_typo_in_a_subject_is_reported_with_its_remedies() {
         Waiting and new messages stay in its queue for as long as `keep` says, and a later \
         subscription that matches gets them. To hand them to an existing one: wattle message outbox \
         move chain/chain TO_GROUP; to delete them: wattle message outbox drop chain/chain:subscription=none --waiting \
-        --everywhere";
+        --everywhere. Since the app has `per`, the group may still get those that wait already";
     assert_eq!(resubscribed("sales.>", "sale.>"), [expected]);
 }
 
@@ -132,6 +132,17 @@ fn a_renamed_group_is_named_as_the_successor_and_one_with_its_own_copies_is_not(
     let parts = ["`chain/books` takes its place"];
     is_one_with(&changed(&[&old], &[&new]), &parts);
     is_one_with(&changed(&[&old, &new], &[&new]), &["move chain/chain TO_GROUP;"]);
+}
+
+#[test]
+fn a_subject_that_moves_is_reported_apart_from_one_that_ends() {
+    let [old, kept] = ["sales.a sales.b sales.c", "sales.a"].map(|it| subscribes("office", it, ""));
+    let new = subscribes("clerk", "sales.c", "group = \"books\"");
+    let warnings = changed(&[&old], &[&kept, &new]);
+    let (ended, moved) = warnings.split_at(1);
+    is_one_with(ended, &["receiving `sales.b`, which"]);
+    is_one_with(moved, &["receiving `sales.c`. `chain/books` takes its place"]);
+    is_one_with(&changed(&[&old], &[&new]), &["`sales.b`, `sales.c`", "drop chain/chain "]);
 }
 
 #[test]
