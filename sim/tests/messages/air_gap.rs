@@ -10,7 +10,7 @@ use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_mesh_core::outbox::{
-    Batch, CarriedMessage, CopiedMessage, Inquiry, Intake, Order, PackRequest, Routes as _,
+    Action, Batch, CarriedMessage, CopiedMessage, Inquiry, Intake, Order, PackRequest, Routes as _,
     SendOutcome, Sending, unanswered_groups,
 };
 use wattle_sim::rng::Seeded;
@@ -93,7 +93,7 @@ impl Run {
     fn frames_of(&mut self, index: usize) -> Vec<Batch> {
         let theirs = self.stick().at_ship.clone();
         let key = SigningKey::from_seed([1; 32]).unwrap();
-        let mut packing = self.with_context(index, |outbox, cx, view, out| {
+        let (mut packing, must_wait) = self.with_context(index, |outbox, cx, view, out| {
             let request = PackRequest {
                 me: view.me,
                 key: &key,
@@ -101,8 +101,12 @@ impl Run {
                 theirs: &theirs,
                 one_way: None,
             };
-            outbox.begin_packing(cx.time, request, view, &mut out.actions)
+            let packing = outbox.begin_packing(cx.time, request, view, &mut out.actions);
+            (packing, out.actions.iter().any(|it| matches!(it, Action::Settle { .. })))
         });
+        if must_wait && !self.await_settled(index) {
+            return Vec::new();
+        }
 
         let mut frames = Vec::new();
         while let Some(draft) = self.with_context(index, |outbox, _, _, out| {

@@ -60,7 +60,7 @@ const AIR_GAP_REGRESSIONS: [u64; 20] = [
     31, 48, 56, 92, 173, 184, 280, 387, 1001, 1852, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419,
     3559, 4833,
 ];
-const TWO_GROUPS_REGRESSIONS: [u64; 2] = [3180, 3414];
+const TWO_GROUPS_REGRESSIONS: [u64; 3] = [1713, 3180, 3414];
 const FREQUENT_MOVES_REGRESSIONS: [u64; 6] = [2252, 2950, 3175, 3597, 3821, 4292];
 
 /// A fault in the driver, which an oracle must catch.

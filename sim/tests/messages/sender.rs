@@ -8,7 +8,7 @@ use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_mesh_core::outbox::{
     Action, Bodies, Config, CopiedMessage, GroupStatus, LogContext, LogId, LogName, LogOutput,
-    LogTask, NodeReply, NodeTask, Origin, Outbox, OutboxTime, OutboxWriter, Routes as _,
+    LogTask, NodeReply, NodeTask, Order, Origin, Outbox, OutboxTime, OutboxWriter, Routes as _,
     SendOutcome, Sending, Settled, Statements, StoredMessage, logged_providers,
 };
 use wattle_mesh_core::time::Time;
@@ -205,6 +205,14 @@ impl Run {
         let sender = &self.senders[index];
         let is_woken = sender.log.is_some() && sender.log_wakes <= self.now();
         is_woken || sender.task.is_some() || !sender.settling.is_empty()
+    }
+
+    /// Waits until the results so far are on a sender's disk. Returns false if it has restarted instead.
+    pub(crate) fn await_settled(&mut self, index: usize) -> bool {
+        while !self.senders[index].settling.is_empty() {
+            self.write_settled(index);
+        }
+        self.on_node.is_none() || self.order(&Order::Record)
     }
 
     fn write_settled(&mut self, index: usize) {

@@ -164,7 +164,11 @@ impl Run {
             Step::DropAll => self.drop(reader, true),
             Step::DropUnsubscribed => {
                 self.end_wait(reader);
-                self.fates(reader).for_each(|fate| fate.may_be_dropped = true);
+                for Message { subject, fates, .. } in &mut self.messages {
+                    let fate = &mut fates[reader as usize];
+                    fate.may_be_dropped |=
+                        fate.was_resubscribed || !self.plan.takes(reader, *subject);
+                }
                 self.drop_unsubscribed(&self.plan.group(reader));
             }
             Step::Move => self.hand_over(),
@@ -407,17 +411,18 @@ impl Run {
         }
     }
 
-    /// Gives an order, and waits for its result. An order that takes too long ends with its log.
-    pub(crate) fn order(&mut self, order: &Order) {
+    /// Gives an order, and waits for its result. An order that takes too long ends with its log, and returns false.
+    pub(crate) fn order(&mut self, order: &Order) -> bool {
         let ticket = self.tell_outbox(|outbox| outbox.order(order));
         for _ in 0..PATIENCE {
             if self.senders[self.leader].outbox.order_result(ticket).is_some() {
-                return;
+                return true;
             }
             self.pass(1, Duration::from_millis(100));
         }
         self.note("the order takes too long".into());
         self.restart_sender(self.leader);
+        false
     }
 
     fn fates(&mut self, reader: Reader) -> impl Iterator<Item = &mut Fate> {

@@ -358,9 +358,13 @@ impl<'a> MessageRouter<'a> {
 
     /// Whether `group` exists, and each of its nodes refuses `subject`.
     pub(super) fn refuses(&self, group: &Group, subject: &Subject) -> bool {
-        self.subscriptions.component(group).is_some()
-            && self.is_uniform(&group.app)
-            && !self.subscriptions.takes(group, subject)
+        let all = self.subscriptions;
+        let Some(component) = all.component(group) else { return false };
+        // See `check_version`.
+        let accepts = |version: &Subscriptions| {
+            version.takes(group, subject) || version.handles(component, subject)
+        };
+        !all.takes(group, subject) && !all.versions_of(&group.app).any(|(_, it)| accepts(it))
     }
 
     /// Whether a message that waits for `group` has a handler.

@@ -70,7 +70,7 @@ impl Draft {
 }
 
 impl Outbox {
-    /// Begins a section with the messages that the other end lacks.
+    /// Begins a section with the messages that the other end lacks. The `actions` must be on disk before a frame leaves.
     pub fn begin_packing(
         &mut self,
         time: OutboxTime,
@@ -107,7 +107,7 @@ impl Outbox {
         for key in self.carried.withdrawn.keys().filter(|_| names_withheld) {
             let may_have_come =
                 has_frames && reach.gap(&key.group).is_some_and(|gap| gap.site == *request.site);
-            if let Some(recall) = self.recall_of(key, request, may_have_come) {
+            if let Some(recall) = self.recall_of(key, request, may_have_come, actions) {
                 rests.push_front(recall);
             }
         }
@@ -188,9 +188,10 @@ impl Outbox {
         key: &QueueKey,
         request: PackRequest<'_>,
         may_have_come: bool,
+        actions: &mut Vec<Action>,
     ) -> Option<Rest> {
         let positions = Position::all_of(&key.stream(request.me), request.theirs);
-        let recalled = self.to_recall(key, &positions, may_have_come);
+        let recalled = self.to_recall(key, &positions, may_have_come, actions);
         let mut head = self.empty_frame(key, request, recalled.last()?.1)?;
         head.withheld = Some(Withheld::recalling(recalled));
         Some(Rest { key: key.clone(), head, bounds: None, has_holes: false })

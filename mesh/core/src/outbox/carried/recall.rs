@@ -91,11 +91,15 @@ impl Carried {
 impl Outbox {
     /// The runs of a queue's stream to recall from the nodes with these `positions`. If a bundle `may_have_come` to them since, that
     /// includes the copies that they had not taken.
+    ///
+    /// `actions` repeats their deletions that are still under way, so that the frame waits for those. A copy that a crash brought back
+    /// could count as handled. Nor can the recall wait for a later bundle, since this one may have the copies that replace them.
     pub(super) fn to_recall(
         &self,
         key: &QueueKey,
         positions: &[(NodeId, Position)],
         may_have_come: bool,
+        actions: &mut Vec<Action>,
     ) -> Vec<(u64, u64)> {
         let is_due = |run: &RangeInclusive<u64>| {
             positions.iter().any(|(_, at)| at.may_hold(run))
@@ -108,11 +112,12 @@ impl Outbox {
         let queue = self.queues.get(key).filter(|_| !runs.is_empty());
         for own in queue.into_iter().flat_map(Queue::all_held) {
             let sequence = self.carried.in_stream(own);
-            // Until its deletion is on disk, a crash would let it wait again. Without the others, it would overtake their messages.
-            if runs.contains(&sequence) && self.is_withdrawn(own, &key.group) {
-                return Vec::new();
+            if !self.is_withdrawn(own, &key.group) {
+                runs.remove(sequence..=sequence);
+            } else if runs.contains(&sequence) {
+                let group = key.group.clone();
+                actions.push(Action::Settle { group, sequence: own, how: Settled::Handled });
             }
-            runs.remove(sequence..=sequence);
         }
         runs.into_iter().filter(is_due).take(MAX_RECALLED).map(RangeInclusive::into_inner).collect()
     }

@@ -175,6 +175,7 @@ impl Outbox {
         {
             let sequence = carried.in_stream(*own);
             let previous = queue.unhandled_before(*own).map(|before| carried.in_stream(before));
+            // Inside a joined run, the subscriber's node has to remember each handled message as a run of its own.
             let unhandled = [
                 custody.recalled.within(0..=sequence).last().map(|run| *run.end()),
                 previous,

@@ -87,11 +87,10 @@ impl Queue {
             (Settled::Handled, None) => self.parking.remove(&sequence),
             _ => self.parked.remove(&sequence).is_some(),
         };
-        if was_parked || self.begin_settling(sequence) {
-            if !was_parked && matches!(how, Settled::Parked(_)) {
-                self.parking.insert(sequence);
-            }
+        if was_parked {
             actions.push(Action::Settle { group: group.clone(), sequence, how });
+        } else {
+            self.settle(group, sequence, how, actions);
         }
     }
 

@@ -167,8 +167,9 @@ impl Holder {
                 Action::Settle { group, sequence, how } => {
                     match &how {
                         Settled::Parked(why) => {
-                            self.messages.get_mut(&sequence).unwrap().0.groups[0].1 =
-                                Some(why.clone());
+                            if let Some((message, _)) = self.messages.get_mut(&sequence) {
+                                message.groups[0].1 = Some(why.clone());
+                            }
                         }
                         _ => _ = self.messages.remove(&sequence),
                     }

@@ -178,7 +178,7 @@ fn a_restored_publisher_delivers_each_recalled_message_by_line_however_many_ther
 
 #[test]
 fn a_message_that_an_answer_parks_while_the_line_delivers_it_leaves_the_outbox() {
-    for is_parked_on_disk in [false, true] {
+    for (is_parked_on_disk, is_reordered) in [(false, false), (false, true), (true, false)] {
         let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
         publisher.publish("a", 0, None);
         carry(&mut publisher, &[], &mut site);
@@ -197,6 +197,9 @@ fn a_message_that_an_answer_parks_while_the_line_delivers_it_leaves_the_outbox()
         let handled = SendOutcome::Answered(DeliveryReply { handled: 1, stopped: None });
         let mut random = SmallRng::seed_from_u64(1);
         publisher.outbox.outcome(at(0), &sending, handled, &mut random, &mut actions);
+        if is_reordered {
+            actions.reverse();
+        }
         publisher.act(actions);
         assert!(publisher.outbox.is_empty() && publisher.messages.is_empty());
         assert_eq!(publisher.status().parked, 0);
