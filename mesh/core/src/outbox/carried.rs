@@ -112,6 +112,8 @@ pub(super) struct Carried {
     withdrawn: BTreeMap<QueueKey, Withdrawn>,
     /// The deletions of the messages that frames have [recalled](recall) since the last step.
     pub(super) recalled: Vec<Action>,
+    /// This node's sequences of the recalled messages, until they have left the disk.
+    deleting: BTreeSet<u64>,
     /// The intakes that are being stored.
     taking: BTreeMap<Stream, Taking>,
 }
@@ -213,6 +215,7 @@ impl Carried {
     pub(super) fn remove_origin(&mut self, own: u64) {
         if let Some(origin) = self.origins.remove(own) {
             self.retried.remove(&(origin.id, own));
+            self.deleting.remove(&own);
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) struct Queue {
     parked: BTreeMap<u64, Parked>,
     /// The parked messages whose requeueing or deletion is being stored.
     leaving: BTreeMap<u64, Parked>,
-    /// The messages that are parked, but not yet on disk. They can still turn out to be handled.
+    /// The messages that [`Queue::settle`] has parked, until that is on disk. They can still turn out to be handled.
     parking: BTreeSet<u64>,
     expired: u64,
     /// The settings of its subscriptions, as of the last delivery.

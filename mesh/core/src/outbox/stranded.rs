@@ -51,7 +51,7 @@ pub fn receiver_warnings<'a>(
                 group: &group,
                 heir: heir.map(|name| Group::new(before.name.clone(), name.clone())),
                 is_removed: successor.is_none(),
-                is_published: !receiver.lost(&continuing, successor).is_empty(),
+                is_published: !receiver.lost(&continuing, successor).is_disjoint(&lost),
                 kept: successor.into_iter().flat_map(Receiver::patterns).collect(),
                 has_sites: Subscriptions::new(after).has_sites(),
                 lost: &lost,

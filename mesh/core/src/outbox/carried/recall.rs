@@ -112,7 +112,7 @@ impl Outbox {
         let queue = self.queues.get(key).filter(|_| !runs.is_empty());
         for own in queue.into_iter().flat_map(Queue::all_held) {
             let sequence = self.carried.in_stream(own);
-            if !self.is_withdrawn(own, &key.group) {
+            if !self.is_withdrawn(own, &key.group) && !self.carried.deleting.contains(&own) {
                 runs.remove(sequence..=sequence);
             } else if runs.contains(&sequence) {
                 let group = key.group.clone();
@@ -157,6 +157,7 @@ impl Outbox {
         let key = self.carried.key(group, own);
         if let Some(queue) = self.queues.get_mut(&key).filter(|queue| queue.holds(own)) {
             queue.settle_any(group, own, Settled::Handled, &mut self.carried.recalled);
+            self.carried.deleting.insert(own);
             // This node may have passed it on.
             self.carried.note_withdrawn(&key, own);
             self.next_check = Time::ZERO;

@@ -205,3 +205,27 @@ fn a_message_that_an_answer_parks_while_the_line_delivers_it_leaves_the_outbox()
         assert_eq!(publisher.status().parked, 0);
     }
 }
+
+#[test]
+fn an_office_passes_a_recall_on_with_the_new_copy_and_deletes_its_own_first() {
+    let [mut publisher, mut relay, mut site] = [1, 2, 3].map(|seed| upgraded(seed, seed < 3));
+    let mut subscriber = failing();
+    publisher.publish("a", 0, None);
+    carry(&mut publisher, &[], &mut relay);
+    carry(&mut relay, &[], &mut site);
+    site.deliver(&mut subscriber, 2);
+    relay.confirm(&site.holdings());
+    publisher.confirm(&relay.holdings());
+
+    let moved = publisher.outbox.unpark(OutboxTime(0), &office(), &publisher.side);
+    publisher.store(moved[0].1, None, "a".parse().unwrap(), 0);
+    publisher.outbox.unparked(&office(), &moved, true);
+    relay.take(&publisher.pack(&relay.holdings(), None));
+    site.take(&relay.pack(&site.holdings(), None));
+    assert_eq!(relay.messages.len(), 1);
+
+    subscriber.failing = None;
+    site.deliver(&mut subscriber, 2);
+    assert_eq!(numbers(&subscriber), [0]);
+    assert!(site.outbox.is_empty());
+}
