@@ -56,9 +56,9 @@ const REGRESSIONS: [u64; 42] = [
     1736, 1953, 2001, 2306, 3018, 3041, 3059, 3226, 3245, 3291, 3359, 3398, 3915, 4068, 4198, 4258,
     4377, 4823, 5656, 5783, 6238, 6748, 7291, 7351,
 ];
-const AIR_GAP_REGRESSIONS: [u64; 20] = [
-    31, 48, 56, 92, 173, 184, 280, 387, 1001, 1852, 2001, 2198, 3016, 3045, 3079, 3216, 3299, 3419,
-    3559, 4833,
+const AIR_GAP_REGRESSIONS: [u64; 21] = [
+    31, 48, 56, 92, 173, 184, 280, 387, 1001, 1496, 1852, 2001, 2198, 3016, 3045, 3079, 3216, 3299,
+    3419, 3559, 4833,
 ];
 const TWO_GROUPS_REGRESSIONS: [u64; 3] = [1713, 3180, 3414];
 const FREQUENT_MOVES_REGRESSIONS: [u64; 6] = [2252, 2950, 3175, 3597, 3821, 4292];
@@ -227,7 +227,7 @@ fn each_committed_message_is_handled_once_or_listed_when_a_ship_ends_a_wait() {
         substitute: Some((Step::RollBack, Step::DropUnsubscribed)),
         ..Run::across_air_gap(seed, mutant)
     };
-    check_seeds(new, &[3085]);
+    check_seeds(new, &[1373, 3085]);
 }
 
 fn check_seeds(new: fn(u64, Option<Mutant>) -> Run, regressions: &[u64]) {

@@ -206,9 +206,10 @@ impl Run {
         let is_rowless = |one: &Message| one.lacks_row || (keeps_orphans && one.has_met_new_run);
         if self.messages.iter().any(is_rowless) {
             // Those that are in no log, or no longer, wait for their former group until they are dropped.
-            let is_open =
-                |one: &Message| !one.lacks_row && one.fates[Reader::Office as usize].is_open();
-            let open = self.messages.iter().position(is_open);
+            // Only one that was never in a log may hold up a row.
+            let may_hold_up = self.messages.iter().any(|one| one.lacks_row);
+            let is_open = |one: &Message| one.fates[Reader::Office as usize].is_open();
+            let open = self.messages.iter().position(is_open).filter(|_| !may_hold_up);
             self.ensure(open.is_none(), Oracle::Drained, || {
                 format!("{open:?} is still in the log")
             });

@@ -346,6 +346,7 @@ impl Outbox {
             let held = queue.sequences().chain(queue.set_aside());
             held.for_each(|own| self.carried.take_back(&key.group, own));
         }
+        self.resume_recalls();
     }
 
     /// The other offline sites whose messages this node has passed on to `site`, or to which it has passed on those of `site`.

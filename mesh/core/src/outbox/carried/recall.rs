@@ -152,6 +152,17 @@ impl Outbox {
         held.chunk_by(are_neighbours).filter_map(|run| Some(run.first()?.1..=run.last()?.1))
     }
 
+    /// Recalls the copies again whose deletion a crash has cut short.
+    pub(super) fn resume_recalls(&mut self) {
+        let mut left = Vec::new();
+        for (stream, custody) in &self.carried.custody {
+            let held = self.held_of(stream, &Vec::from(custody.recalled.clone())).into_iter();
+            let held = held.filter(|(_, sequence)| custody.recalled.contains_exactly(*sequence));
+            left.extend(held.map(|(own, _)| (stream.group.clone(), own)));
+        }
+        left.into_iter().for_each(|(group, own)| self.recall(&group, own));
+    }
+
     /// Takes the recalled message `own` out of its queue. The next step has it deleted.
     pub(super) fn recall(&mut self, group: &Group, own: u64) {
         let key = self.carried.key(group, own);

@@ -311,7 +311,8 @@ fn prune(positions: &[i64]) -> Vec<SqlStatement> {
         )),
         // An app, or a node of 0.3, deletes a row without its progress.
         SqlStatement::change(
-            "DELETE FROM wattle_outbox_progress WHERE position < (SELECT min(position) FROM wattle_outbox_retained) \
+            "DELETE FROM wattle_outbox_progress \
+             WHERE position < coalesce((SELECT min(position) FROM wattle_outbox_retained), 9223372036854775807) \
              AND position NOT IN (SELECT position FROM wattle_outbox)",
             Vec::new(),
         ),
