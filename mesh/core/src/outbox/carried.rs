@@ -149,6 +149,9 @@ struct Custody {
     /// Those that it has taken, and deleted upon a [`recall`].
     #[serde(skip)]
     recalled: Runs,
+    /// The runs of the latest recall. Unlike those of a full list, they cover no message that must stay.
+    #[serde(skip)]
+    last_recall: Vec<(u64, u64)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -158,7 +161,7 @@ enum Row {
     /// A node of 0.3 skips it.
     GivenUp(Stream, GivenUp),
     /// With the holes and the recalled messages. A node that can still return to 0.3 keeps neither.
-    CustodyWithHoles(Stream, Custody, Runs, Runs),
+    CustodyWithHoles(Stream, Custody, Runs, Runs, Vec<(u64, u64)>),
     /// A node of 0.3 skips it.
     Withdrawn(QueueKey, Withdrawn),
 }
@@ -326,8 +329,10 @@ impl Outbox {
         for row in values.into_iter().filter_map(|value| wire::decode(value.as_ref()).ok()) {
             match row {
                 Row::Custody(stream, custody) => _ = self.carried.custody.insert(stream, custody),
-                Row::CustodyWithHoles(stream, custody, holes, recalled) => {
-                    self.carried.custody.insert(stream, Custody { holes, recalled, ..custody });
+                Row::CustodyWithHoles(stream, custody, holes, recalled, last_recall) => {
+                    self.carried
+                        .custody
+                        .insert(stream, Custody { holes, recalled, last_recall, ..custody });
                 }
                 Row::GivenUp(stream, all) => _ = self.carried.given_up.insert(stream, all),
                 Row::Withdrawn(key, all) => _ = self.carried.withdrawn.insert(key, all),

@@ -22,7 +22,7 @@ use crate::time::Time;
 const MAX_RANGES: usize = 256;
 
 /// Maximum number of runs that a frame recalls. The next bundle has the others.
-const MAX_RECALLED: usize = 4096;
+pub(super) const MAX_RECALLED: usize = 4096;
 
 /// The parts of a stream from which copies were withdrawn. The far side may have the only copy of a message outside them, as after a
 /// restore of the sender.
@@ -156,8 +156,7 @@ impl Outbox {
     pub(super) fn resume_recalls(&mut self) {
         let mut left = Vec::new();
         for (stream, custody) in &self.carried.custody {
-            let held = self.held_of(stream, &Vec::from(custody.recalled.clone())).into_iter();
-            let held = held.filter(|(_, sequence)| custody.recalled.contains_exactly(*sequence));
+            let held = self.held_of(stream, &custody.last_recall).into_iter();
             left.extend(held.map(|(own, _)| (stream.group.clone(), own)));
         }
         left.into_iter().for_each(|(group, own)| self.recall(&group, own));

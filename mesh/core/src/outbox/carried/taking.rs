@@ -1,9 +1,12 @@
 //! Takes a frame of messages into the outbox.
 
+use std::ops::RangeInclusive;
+
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::{Group, MessageId, Stamp};
 use wattle_contracts::wire;
 
+use super::recall::MAX_RECALLED;
 use super::{
     Batch, CarriedMessage, Custody, MAX_STREAMS, Origin, QueueKey, Row, Runs, Stream, StreamRow,
     is_covered,
@@ -87,6 +90,7 @@ impl Custody {
                 self.clone(),
                 self.holes.clone(),
                 self.recalled.clone(),
+                self.last_recall.clone(),
             )
         };
         StreamRow { key: custody_key(stream), value: wire::encode(&row).ok() }
@@ -137,6 +141,7 @@ impl Outbox {
                 dropped: None,
                 holes: Runs::default(),
                 recalled: Runs::default(),
+                last_recall: Vec::new(),
             },
         };
         let before = custody.taken.clone();
@@ -178,6 +183,10 @@ impl Outbox {
         if let Some(withheld) = &withheld {
             let held = self.held_of(&stream, &withheld.recalled);
             self.runs_of(&held).for_each(|run| custody.recalled.insert(run));
+            if !held.is_empty() {
+                let runs = self.runs_of(&held).take(MAX_RECALLED);
+                custody.last_recall = runs.map(RangeInclusive::into_inner).collect();
+            }
             recalled.extend(held.iter().map(|(own, _)| *own));
             custody.note_withheld(withheld, &before, new.iter().map(|(.., it)| it.sequence));
         }

@@ -229,3 +229,27 @@ fn an_office_passes_a_recall_on_with_the_new_copy_and_deletes_its_own_first() {
     assert_eq!(numbers(&subscriber), [0]);
     assert!(site.outbox.is_empty());
 }
+
+#[test]
+fn a_restart_completes_a_recall_and_keeps_the_copies_between_its_runs() {
+    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    (0..600).for_each(|_| publisher.publish("a", 0, None));
+    carry(&mut publisher, &[], &mut site);
+    site.deliver(&mut failing(), 700);
+    publisher.confirm(&site.holdings());
+
+    // The first recall fills the list of runs, and the second joins two of them.
+    for (sequences, left) in [(Vec::from_iter((1..600).step_by(2)), 300), (vec![2], 299)] {
+        let Holder { outbox, side, .. } = &mut publisher;
+        for sequence in sequences {
+            let moved = outbox.retry_one(OutboxTime(0), &office(), sequence, side).unwrap();
+            outbox.unparked(&office(), &moved, true);
+        }
+        for sequence in outbox.drop_waiting(&office()) {
+            outbox.settled(&office(), sequence, Settled::Handled);
+        }
+        carry(&mut publisher, &site.holdings(), &mut site);
+        site.deliver(&mut failing(), 1);
+        assert_eq!(site.messages.len(), left);
+    }
+}
