@@ -3,7 +3,16 @@
 use super::*;
 
 fn upgraded(seed: u8, is_far: bool) -> Holder {
-    let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..Config::default() });
+    upgraded_with(seed, is_far, config())
+}
+
+/// A publisher and a site whose windows have room for hundreds of messages.
+fn large_pair() -> [Holder; 2] {
+    [1, 2].map(|seed| upgraded_with(seed, seed == 1, Config::default()))
+}
+
+fn upgraded_with(seed: u8, is_far: bool, config: Config) -> Holder {
+    let mut holder = Holder::new(seed, is_far, Config { tries: 1, ..config });
     holder.side.is_upgraded = true;
     holder
 }
@@ -121,7 +130,7 @@ fn a_hole_ends_with_its_message_and_is_never_named_to_an_older_node() {
 
 #[test]
 fn a_parked_message_among_too_many_holes_is_not_confirmed() {
-    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    let [mut publisher, mut site] = large_pair();
     let mut subscriber = failing();
     for _ in 0..300 {
         publisher.publish("a", 0, None);
@@ -144,7 +153,7 @@ fn a_parked_message_among_too_many_holes_is_not_confirmed() {
 
 #[test]
 fn a_restored_publisher_delivers_each_recalled_message_by_line_however_many_there_were() {
-    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    let [mut publisher, mut site] = large_pair();
     let mut subscriber = failing();
     for _ in 0..300 {
         publisher.publish("a", 0, None);
@@ -232,7 +241,7 @@ fn an_office_passes_a_recall_on_with_the_new_copy_and_deletes_its_own_first() {
 
 #[test]
 fn a_restart_completes_a_recall_and_keeps_the_copies_between_its_runs() {
-    let [mut publisher, mut site] = [upgraded(1, true), upgraded(2, false)];
+    let [mut publisher, mut site] = large_pair();
     (0..600).for_each(|_| publisher.publish("a", 0, None));
     carry(&mut publisher, &[], &mut site);
     site.deliver(&mut failing(), 700);
