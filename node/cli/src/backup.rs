@@ -1,22 +1,25 @@
 //! `wattle node backup` and `wattle node restore`.
 
+mod absent_keys;
+
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
+use serde_json::json;
 use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, IfKnown, Progress};
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_stores::backup::{self, OnDamage};
 
-use super::output::{print, shown};
+use super::output::{print, print_outcome, shown};
 
 /// Back up a node's data folder while the node runs.
 ///
 /// The backup has the node's key, records, stores, messages, component files and audit log. All stores are copied at
 /// one point in time. Running the command again replaces the backup; the previous one can be restored until the new
-/// one is complete.
+/// one is complete. It lists the keys that are not in the backup, such as the mesh's.
 #[derive(Args)]
 pub(super) struct Backup {
     /// The destination: a new folder, or an earlier backup. Keep it private, because it holds the node's key.
@@ -25,6 +28,9 @@ pub(super) struct Backup {
     /// The node's data folder.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 /// Restore a data folder from a backup.
@@ -73,8 +79,15 @@ impl Backup {
                 Err(error) => return Err(error.into()),
             };
         clear();
-        print(&format!("{}\n", to.display()))?;
+        let absent = absent_keys::of(&self.data);
+        let folder = to.display().to_string();
+        let outcome =
+            json!({ "folder": folder, "node": node, "verified": verified, "not_included": absent });
+        print_outcome(self.json, &outcome, &format!("{folder}\n"))?;
         eprintln!("backed up {node}; to restore it: wattle node restore {}", to.display());
+        if !self.json {
+            eprint!("{}", absent_keys::text(&absent));
+        }
         if !verified {
             eprintln!(
                 "the node runs Wattle 0.2, which neither verifies a backup nor copies all stores at one moment: \

@@ -17,8 +17,9 @@ use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
-    BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, KEY_VALUE_QUESTION,
-    MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, SQL_QUESTION,
+    BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, DeclaredStore,
+    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy,
+    SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -236,7 +237,20 @@ impl StoreArgs {
         let site = found.map(|found| found.site.clone()).or_else(|| self.site.named());
         let wanted = StoreInstance { store: store.clone(), site: site.map(Into::into) };
         let is_listed = spec.is_elected() || spec.replication.is_some();
-        let mut elected = if is_listed { find_store(client, &wanted).await? } else { None };
+        let elected = if is_listed { find_store(client, &wanted).await? } else { None };
+        self.choose_node(&wanted, spec, nodes, elected)
+    }
+
+    /// The same for the store `wanted`, given its entry in the list of the `elected` and replicated stores.
+    pub(crate) fn choose_node(
+        &self,
+        wanted: &StoreInstance,
+        spec: &ProviderSpec,
+        nodes: &NodesReply,
+        mut elected: Option<DeclaredStore>,
+    ) -> Result<(NodeId, String, bool)> {
+        let store = &wanted.store;
+        let instance = self.site.instance(store, &Target::Provider(spec), nodes);
         let replicas = elected.as_mut().and_then(|one| one.replication.take());
         // Replicas keep serving at a site of which `on` selects no node.
         if instance.is_err()

@@ -1,5 +1,6 @@
 //! `wattle store sql`.
 
+mod all_sites;
 mod results;
 
 use std::path::PathBuf;
@@ -14,13 +15,14 @@ use wattle_node_api::{DataLine, SQL_QUESTION, SqlQuery};
 use self::results::StatementResult;
 use crate::data_access::{StoreArgs, read_input};
 use crate::output::{print, print_json};
+use crate::site::flag;
 use crate::store::office_copy::marked;
 use crate::units::{MILLISECONDS, whole};
 
 /// Run SQL statements on a database of an app.
 ///
-/// Several statements run in one transaction. This needs a deployer's right for the app, and is audited on the
-/// database's node.
+/// Several statements run in one transaction, which blocks no writer if they only read. This needs a deployer's right
+/// for the app, and is audited on the database's node.
 #[derive(Args)]
 #[command(group(ArgGroup::new("script").required(true)))]
 pub(super) struct Sql {
@@ -36,6 +38,11 @@ pub(super) struct Sql {
     /// The database, as components name it.
     #[arg(long, value_name = "NAME", default_value = SqlRequest::DEFAULT)]
     database: String,
+    /// Run the queries at every site, and add a column with its name. They can't write.
+    ///
+    /// The office's copy answers for a site that can't be reached. If a site is missing, the exit status is 1.
+    #[arg(long, conflicts_with_all = [flag::SITE, flag::CELL])]
+    all_sites: bool,
     /// Print CSV.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
@@ -56,27 +63,42 @@ impl Sql {
             }
         };
         let query = SqlQuery { database: self.database, script, timeout_millis: self.timeout };
-        let mut results: Vec<StatementResult> = Vec::new();
+        if self.all_sites {
+            return all_sites::run(&self.store, &self.provider, &query, self.csv).await;
+        }
+
+        let mut results = Vec::new();
         let mut collect = |line| {
-            match (line, results.last_mut()) {
-                (DataLine::Statement { line, columns, changed }, _) => {
-                    results.push(StatementResult { line, columns, changed, rows: Vec::new() });
-                }
-                (DataLine::Rows(rows), Some(last)) => last.rows.extend(rows),
-                _ => {}
-            }
+            add_line(&mut results, line);
             Ok(true)
         };
         let copy = self.store.ask(&self.provider, (SQL_QUESTION, &query), &mut collect).await?;
         if self.store.node.json {
             print_json(&marked(results::json(&results), copy.as_ref()))
-        } else if self.csv {
-            if let Some(changed) = results::changes(&results) {
-                eprintln!("{changed}");
-            }
-            print(&results::csv(&results))
         } else {
-            print(&results::tables(&results))
+            print_text(&results, self.csv)
         }
     }
+}
+
+/// Adds a line of a node's response to its `results`.
+fn add_line(results: &mut Vec<StatementResult>, line: DataLine) {
+    match (line, results.last_mut()) {
+        (DataLine::Statement { line, columns, changed }, _) => {
+            results.push(StatementResult { line, columns, changed, rows: Vec::new() });
+        }
+        (DataLine::Rows(rows), Some(last)) => last.rows.extend(rows),
+        _ => {}
+    }
+}
+
+/// Prints `results` as tables or as CSV.
+fn print_text(results: &[StatementResult], is_csv: bool) -> Result<()> {
+    if !is_csv {
+        return print(&results::tables(results));
+    }
+    if let Some(changed) = results::changes(results) {
+        eprintln!("{changed}");
+    }
+    print(&results::csv(results))
 }

@@ -61,7 +61,7 @@ pub(super) enum StoreVerb {
     Copy(copy::Copy),
     /// Write the data of one store to a file, while apps use it.
     ///
-    /// Each SQL database is a consistent snapshot. Keys and objects are read one by one.
+    /// The backup of an embedded store is a snapshot. The keys of an external store are read one by one.
     Backup(backup::Backup),
     /// Fill a store from the backup of a store, which may have had another name or mesh.
     ///

@@ -64,6 +64,16 @@ struct Complete {
     known: Vec<SettingSpec>,
 }
 
+/// The settings that the files of the node with the data folder `data` have.
+pub(crate) fn saved_settings(data: &std::path::Path) -> Result<ResolvedSettings> {
+    let known = known(&command());
+    let mut saved = ResolvedSettings::default();
+    for path in settings::files_of(data) {
+        saved.add(&SettingsFile::read(&path, &known)?);
+    }
+    Ok(saved)
+}
+
 impl Up {
     /// Reads the settings files, and takes from them every setting that no flag gives.
     pub(super) fn complete(&mut self) -> Result<()> {

@@ -16,6 +16,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_api::READ_ONLY_SQL_QUESTION;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
     ContinueStore, ContinueWith, KEY_VALUE_QUESTION, LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS,
@@ -124,7 +125,7 @@ impl QuestionService {
             WAITING_QUESTION => self.outbox.answer_waiting(question).await,
             SHOW_MESSAGE_QUESTION => self.outbox.answer_show(question, &self.data),
             MESSAGE_CHANGE_QUESTION => self.outbox.answer_change_one(question),
-            SQL_QUESTION => self.data.answer_sql(question),
+            SQL_QUESTION | READ_ONLY_SQL_QUESTION => self.data.answer_sql(question),
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
             BACKUP_STORE_QUESTION => self.data.answer_backup(question),
             RESTORE_STORE_QUESTION => self.data.answer_restore(question),
@@ -339,6 +340,7 @@ fn acts_on_declaration(question: &Question) -> bool {
         | BACKUP_STORE_QUESTION
         | CONTINUE_STORE_QUESTION
         | KEY_VALUE_QUESTION
+        | READ_ONLY_SQL_QUESTION
         | SQL_QUESTION
         | TAKE_OVER_QUESTION => true,
         _ => false,

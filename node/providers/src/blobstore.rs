@@ -125,12 +125,48 @@ pub trait Containers: Send + Sync {
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 
-    /// Lists the containers, for a backup. The embedded backend can.
+    /// Lists the containers, for a restore. The embedded backend can.
     fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
         Box::pin(async {
             Err(BackendError::Unsupported("this backend can't list its containers".into()))
         })
     }
+
+    /// Takes a snapshot with all acknowledged writes. The embedded backend can.
+    fn snapshot(&self) -> BoxFuture<'_, Result<Box<dyn ObjectSnapshot>, BackendError>> {
+        Box::pin(async { Err(BackendError::Unsupported("this backend has no snapshots".into())) })
+    }
+}
+
+/// The containers and objects that a store had at one moment. Its methods block.
+pub trait ObjectSnapshot: Send {
+    /// Passes each container to `visit`, followed by its objects. Equal contents have the same order.
+    fn walk(
+        self: Box<Self>,
+        visit: &mut dyn FnMut(SnapshotEntry<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()>;
+
+    /// The size and the data of one object, if the snapshot can look objects up.
+    fn read(&self, _container: &str, _object: &str) -> Result<(u64, BlobData), BackendError> {
+        Err(BackendError::Unsupported("this snapshot can be read only in order".into()))
+    }
+}
+
+/// An entry of an [`ObjectSnapshot`].
+pub enum SnapshotEntry<'a> {
+    /// A container with this name.
+    Container(&'a str),
+    /// An object.
+    Object {
+        /// The name of its container.
+        container: &'a str,
+        /// Its name.
+        name: String,
+        /// Its size, in bytes.
+        size: u64,
+        /// Its bytes.
+        data: BlobData,
+    },
 }
 
 /// The embedded containers in a provider's `folder`, which may not exist yet. Fails in a build without that backend.

@@ -19,7 +19,9 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_mesh_core::merge::{Difference, MergeError, Part};
 use wattle_mesh_net::WallClock;
-use wattle_node_storage::state::{KeyValueTables, MergeStep, MergeTables, StoreReadError};
+use wattle_node_storage::state::{
+    KeySnapshot, KeyValueTables, MergeStep, MergeTables, StoreReadError,
+};
 
 pub use self::blobs::{MergingBlobs, Stored};
 use crate::error::BackendError;
@@ -173,6 +175,10 @@ impl Store for MergingStore {
 
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, BackendError>> {
         Box::pin(async move { EmbeddedStore::new(&self.values, &self.id).keys(from).await })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>, BackendError>> {
+        Box::pin(async move { EmbeddedStore::new(&self.values, &self.id).snapshot().await })
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {

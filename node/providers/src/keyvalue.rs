@@ -17,6 +17,7 @@ use wattle_contracts::record::Grant;
 use wattle_mesh_core::consensus::RequestTag;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_net::BodyStream;
+use wattle_node_storage::state::KeySnapshot;
 
 pub use self::embedded::EmbeddedStore;
 pub use self::replica::replica;
@@ -59,6 +60,11 @@ pub trait Store: Send + Sync {
     /// Lists a page of the keys of all buckets, from the start or from the `next` of an earlier page. A key may appear
     /// twice. One that is written or deleted meanwhile may be omitted.
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, BackendError>>;
+
+    /// Takes a snapshot with all acknowledged writes; `None` from a backend outside the mesh.
+    fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>, BackendError>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;

@@ -9,6 +9,7 @@ mod process;
 mod routed;
 mod script;
 mod serving;
+mod snapshot;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 mod transactions;
@@ -28,8 +29,9 @@ pub use self::component::ComponentDatabases;
 pub use self::managed::Managed;
 pub use self::migrator::{MigrationPlan, Migrator};
 pub use self::routed::{DatabaseLink, RoutedDatabase};
-pub use self::script::{ScriptFailure, run_script};
+pub use self::script::{ScriptFailure, run_queries, run_script};
 pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases};
+pub use self::snapshot::DatabasesSnapshot;
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::{MemoryDatabases, SqlEnvironment};
 pub use self::transactions::{Owner, Transactions, is_over};
@@ -61,18 +63,6 @@ pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     }
 }
 
-/// Writes the applied state of the database `name` in a replica's `folder` to the new file `to`. Blocks.
-pub fn export_from_replica(folder: &Path, name: &str, to: &Path) -> anyhow::Result<()> {
-    #[cfg(feature = "sqlite")]
-    return sqlite::SqlSnapshot::begin(&folder.join(name).join(files::FILE))?
-        .copy_to(to, &mut || Ok(()));
-    #[cfg(not(feature = "sqlite"))]
-    {
-        _ = (folder, name, to);
-        anyhow::bail!("this build of Wattle has no SQLite")
-    }
-}
-
 /// The database that [`Databases::export`] has written to `file`; `None` in a build without SQLite. Statements that write
 /// fail with `refusal`.
 pub fn read_only(file: PathBuf, refusal: String) -> Option<Arc<dyn Databases>> {
@@ -99,6 +89,20 @@ pub trait Databases: Send + Sync {
         &'a self,
         database: &'a str,
     ) -> BoxFuture<'a, Result<Box<dyn Transaction>, SqlError>>;
+
+    /// Begins an operator's transaction on one snapshot, which takes no lock and none of the app's connections; `None` if
+    /// the backend has no such transactions. It answers a statement that writes with [`SqlReply::Failed`].
+    fn begin_read<'a>(
+        &'a self,
+        _database: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn Transaction>>, SqlError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Takes a snapshot of all databases, with all acknowledged commits. The embedded backend can.
+    fn snapshot(&self) -> BoxFuture<'_, Result<DatabasesSnapshot, SqlError>> {
+        Box::pin(async { Err(has_no_files()) })
+    }
 
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;

@@ -11,6 +11,7 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_providers::backends::{BackendSource, Backends, Service};
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::KeyPage;
+use wattle_node_storage::state::KeySnapshot;
 
 use crate::each_side::EachSideHost;
 use crate::replicas::ReplicaHost;
@@ -65,6 +66,12 @@ pub trait ProviderAccess: Send + Sync {
         store: &'a ComponentId,
         from: Option<String>,
     ) -> BoxFuture<'a, Result<KeyPage, CallError>>;
+
+    /// Takes a snapshot of a key-value store; `None` if it is outside the mesh.
+    fn key_snapshot<'a>(
+        &'a self,
+        store: &'a ComponentId,
+    ) -> BoxFuture<'a, Result<Option<KeySnapshot>, CallError>>;
 
     /// The name under which the moves and switches of a key-value store are recorded.
     fn handoff_name(&self, store: &ComponentId) -> String;

@@ -10,6 +10,9 @@ use wattle_contracts::provider::SqlValue;
 /// The question whose arguments are an [`SqlQuery`].
 pub const SQL_QUESTION: &str = "sql";
 
+/// The same for statements that must not write. It has its own name, since Wattle 0.3 would ignore a new field.
+pub const READ_ONLY_SQL_QUESTION: &str = "read-only-sql";
+
 /// The question whose arguments are a [`KeyValueQuery`].
 pub const KEY_VALUE_QUESTION: &str = "kv";
 

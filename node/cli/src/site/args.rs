@@ -57,6 +57,11 @@ impl SiteArgs {
         Self { site: None, cell: SiteFlag::cell(id.as_str()).ok() }
     }
 
+    /// The flags that name `site`.
+    pub(crate) fn at(site: &StoreSite) -> Self {
+        Self { site: Some(SiteFlag::of(site)), cell: None }
+    }
+
     /// The site that the flags name, if any.
     pub(crate) fn named(&self) -> Option<SiteLabel> {
         self.cell.as_ref().or(self.site.as_ref()).map(SiteFlag::label)

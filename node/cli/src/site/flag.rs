@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Result;
 use clap::{ArgMatches, FromArgMatches as _};
 use wattle_contracts::id::{CellName, SiteName};
+use wattle_contracts::record::StoreSite;
 use wattle_mesh_core::roster::NameError;
 use wattle_node_api::Client;
 
@@ -58,6 +59,11 @@ impl SiteFlag {
             None if !text.is_empty() => Ok(Self::new(CellName::LABEL, text, Lookup::Always)),
             _ => Err("expected a site's name, or LABEL=VALUE such as line=3"),
         }
+    }
+
+    /// The flag for the site of a store.
+    pub(crate) fn of(site: &StoreSite) -> Self {
+        Self::new(&site.label, &site.value, Lookup::Never)
     }
 
     /// The label and its value.

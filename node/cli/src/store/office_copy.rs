@@ -49,7 +49,19 @@ impl FoundCopies {
         (store, site): (&ComponentId, Option<&StoreSite>),
         set: Option<&ReplicaSet>,
     ) -> Self {
-        let members = set.into_iter().flat_map(|set| &set.members).filter(|one| one.reachable);
+        let mut found = Self::ask_for_all_sites(asker, nodes, store, set.as_slice()).await;
+        found.copies.retain(|(_, copy)| is_of(copy, site));
+        found
+    }
+
+    /// The same for the copies of all sites, with the members of these replica `sets`.
+    pub(crate) async fn ask_for_all_sites(
+        asker: &Asker,
+        nodes: &NodesReply,
+        store: &ComponentId,
+        sets: &[&ReplicaSet],
+    ) -> Self {
+        let members = sets.iter().flat_map(|set| &set.members).filter(|one| one.reachable);
         let asked: BTreeSet<NodeId> = holders(nodes).chain(members.map(|one| one.node)).collect();
         let answers = asked.into_iter().map(async |node| {
             let lines =
@@ -60,7 +72,7 @@ impl FoundCopies {
         let mut found = Self { copies: Vec::new(), failure: None };
         for answer in join_all(answers).await {
             match answer {
-                Ok(all) => found.copies.extend(all.into_iter().filter(|(_, it)| is_of(it, site))),
+                Ok(all) => found.copies.extend(all),
                 Err(error) => found.failure = Some(error),
             }
         }

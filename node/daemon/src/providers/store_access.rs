@@ -11,6 +11,7 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_providers::backends::{BackendSource as _, Backends, Service};
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::KeyPage;
+use wattle_node_storage::state::KeySnapshot;
 use wattle_node_stores::ProviderAccess;
 use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::replicas::ReplicaHost;
@@ -72,6 +73,13 @@ impl ProviderAccess for ProviderHost {
         from: Option<String>,
     ) -> BoxFuture<'a, Result<KeyPage, CallError>> {
         Box::pin(self.served_stores().keys(store, from))
+    }
+
+    fn key_snapshot<'a>(
+        &'a self,
+        store: &'a ComponentId,
+    ) -> BoxFuture<'a, Result<Option<KeySnapshot>, CallError>> {
+        Box::pin(self.served_stores().snapshot(store))
     }
 
     fn handoff_name(&self, store: &ComponentId) -> String {

@@ -54,7 +54,7 @@ pub struct DatabaseFormat {
 }
 
 /// Copies a snapshot to a new file. An error of the callback, which is called at each step, aborts the copy.
-pub type FileSnapshot = Box<dyn FnOnce(&Path, &mut dyn FnMut() -> Result<()>) -> Result<()>>;
+pub type FileSnapshot = Box<dyn FnOnce(&Path, &mut dyn FnMut() -> Result<()>) -> Result<()> + Send>;
 
 impl StoreFile {
     /// Classifies the file with the path `names` below the folder of a database or container.

@@ -10,6 +10,7 @@ mod container;
 mod draft;
 mod header;
 mod replica;
+mod snapshot;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -34,7 +35,8 @@ use self::container::Container;
 pub(crate) use self::container::check_file;
 use self::draft::Draft;
 pub(crate) use self::replica::Replica;
-use crate::blobstore::{Containers, ObjectPage, no_bytes, no_object};
+use self::snapshot::FilesSnapshot;
+use crate::blobstore::{Containers, ObjectPage, ObjectSnapshot, no_bytes, no_object};
 use crate::error::BackendError;
 
 /// The folder for incomplete files and for data that is being deleted. A node's backup omits it.
@@ -244,6 +246,15 @@ impl Containers for Files {
     fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
         let root = self.root.clone();
         Box::pin(self.with("", move |_| container::names(&root)))
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Box<dyn ObjectSnapshot>, BackendError>> {
+        let root = self.root.clone();
+        Box::pin(
+            self.with("", move |_| {
+                Ok(Box::new(FilesSnapshot::take(root)) as Box<dyn ObjectSnapshot>)
+            }),
+        )
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {

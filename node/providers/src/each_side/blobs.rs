@@ -3,6 +3,8 @@
 //! A container is a bucket, and a key of the bucket [`CONTAINERS`]. An object is a key whose value names its bytes. Those never
 //! change, and are one object of the embedded backend, which gives them checksums and a place in backups.
 
+mod snapshot;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +22,9 @@ use wattle_mesh_net::WallClock;
 use wattle_node_storage::state::KeyValueTables;
 use wattle_runtime::BlobData;
 
+use self::snapshot::MergingSnapshot;
 use super::{MergingStore, failed, random};
-use crate::blobstore::{Containers, ObjectPage, no_bytes, no_container, no_object};
+use crate::blobstore::{Containers, ObjectPage, ObjectSnapshot, no_bytes, no_container, no_object};
 use crate::error::BackendError;
 use crate::keyvalue::Store as _;
 
@@ -61,11 +64,12 @@ fn file_of((writer, number): (u64, u64)) -> String {
 }
 
 /// The containers of one replica.
+#[derive(Clone)]
 pub struct MergingBlobs {
     names: Arc<MergingStore>,
     files: Arc<dyn Containers>,
     /// Whether the bytes of some object may be missing.
-    needs_audit: AtomicBool,
+    needs_audit: Arc<AtomicBool>,
 }
 
 impl MergingBlobs {
@@ -73,7 +77,7 @@ impl MergingBlobs {
     pub fn new(values: KeyValueTables, id: ComponentId, files: Arc<dyn Containers>) -> Self {
         let names =
             MergingStore { released: Some(Arc::default()), ..MergingStore::new(values, id) };
-        Self { names: Arc::new(names), files, needs_audit: AtomicBool::new(false) }
+        Self { names: Arc::new(names), files, needs_audit: Arc::default() }
     }
 
     /// The store of its names.
@@ -447,6 +451,12 @@ impl Containers for MergingBlobs {
             let copied = self.files.copy(BYTES, &stored.file(), &file).await;
             copied.map_err(|error| self.unreadable(object, error))?;
             self.name(&to.container, &to.object, id).await
+        })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Outcome<Box<dyn ObjectSnapshot>>> {
+        Box::pin(async move {
+            Ok(Box::new(MergingSnapshot::take(self).await?) as Box<dyn ObjectSnapshot>)
         })
     }
 

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
-use wattle_node_storage::state::{KeyValueTables, StoreAway, StoreReadError};
+use wattle_node_storage::state::{KeySnapshot, KeyValueTables, StoreAway, StoreReadError};
 
 use super::{KeyPage, Store};
 use crate::error::BackendError;
@@ -50,6 +50,10 @@ impl Store for EmbeddedStore<'_> {
             let next = keys.last().map(serde_json::to_string).transpose();
             Ok(KeyPage { next: next.map_err(BackendError::other)?, keys })
         })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>, BackendError>> {
+        Box::pin(async move { Ok(Some(self.tables.snapshot(&self.provider.to_string()).await?)) })
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {

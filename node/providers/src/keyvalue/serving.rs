@@ -11,7 +11,7 @@ use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, ReplicationM
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::ProviderCall;
-use wattle_node_storage::state::{Handoff, KeyValueTables, Outside, StoreAway};
+use wattle_node_storage::state::{Handoff, KeySnapshot, KeyValueTables, Outside, StoreAway};
 
 use super::embedded::{EmbeddedStore, Handled};
 use super::{Attempt, AttemptOutcome, KeyPage, Store};
@@ -278,15 +278,25 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         store: &ComponentId,
         from: Option<String>,
     ) -> Result<KeyPage, CallError> {
-        let failed = |error| match error {
-            BackendError::Moved(why) => not_served(store, &why),
-            error => CallError::new(ErrorKind::Internal, format!("`{store}`: {error}")),
-        };
+        self.open(store).await?.keys(from).await.map_err(|error| unreadable(store, error))
+    }
+
+    /// Takes a snapshot of `store`; `None` if it is outside the mesh.
+    pub async fn snapshot(self, store: &ComponentId) -> Result<Option<KeySnapshot>, CallError> {
+        self.open(store).await?.snapshot().await.map_err(|error| unreadable(store, error))
+    }
+
+    /// The backend of `store` itself, even if that was switched.
+    async fn open<'s>(self, store: &'s ComponentId) -> Result<Arc<dyn Store + 's>, CallError>
+    where
+        'a: 's,
+    {
+        let failed = |error| unreadable(store, error);
         if let Some(end) = self.0.hold_end(store) {
             end.await?;
         }
         let desired = self.0.desired_state();
-        let opened: Arc<dyn Store + '_> = match self.served(&desired, store)? {
+        let opened: Arc<dyn Store + 's> = match self.served(&desired, store)? {
             StoreBackend(Some(backend), _) => self.connect(store, backend).await.map_err(failed)?,
             backend => match self.access(store, backend) {
                 ReplicaAccess::Unreplicated => Arc::new(EmbeddedStore::new(self.0.tables(), store)),
@@ -294,7 +304,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
                 _ => return Err(not_served(store, &StoreAway::Moving)),
             },
         };
-        opened.keys(from).await.map_err(failed)
+        Ok(opened)
     }
 
     /// The name under which this node notes that `store` is being copied, or was switched.
@@ -316,6 +326,13 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
 
 fn unreachable(message: String) -> CallError {
     CallError::new(ErrorKind::Unreachable, message)
+}
+
+fn unreadable(store: &ComponentId, error: BackendError) -> CallError {
+    match error {
+        BackendError::Moved(why) => not_served(store, &why),
+        error => CallError::new(ErrorKind::Internal, format!("`{store}`: {error}")),
+    }
 }
 
 fn not_served(store: &ComponentId, why: &dyn Display) -> CallError {

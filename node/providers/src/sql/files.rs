@@ -29,7 +29,7 @@ pub(crate) const FORMAT: FileFormat = FileFormat {
 };
 
 #[cfg(feature = "sqlite")]
-const DATABASE: DatabaseFormat = DatabaseFormat {
+pub(super) const DATABASE: DatabaseFormat = DatabaseFormat {
     file: FILE,
     checksums: CHECKSUMS,
     checkpoint: sqlite::checkpoint,
@@ -41,7 +41,7 @@ const DATABASE: DatabaseFormat = DatabaseFormat {
 };
 
 #[cfg(not(feature = "sqlite"))]
-const DATABASE: DatabaseFormat = {
+pub(super) const DATABASE: DatabaseFormat = {
     const MISSING: &str = "this build of Wattle has no SQLite: use one that has";
     DatabaseFormat {
         file: FILE,

@@ -71,6 +71,17 @@ impl Databases for Managed<'_> {
         })
     }
 
+    fn begin_read<'a>(
+        &'a self,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn Transaction>>, SqlError>> {
+        Box::pin(async move {
+            let Some(inner) = self.0.begin_read(database).await? else { return Ok(None) };
+            Ok(Some(Box::new(ManagedTransaction { inner, block: Block::Closed })
+                as Box<dyn Transaction>))
+        })
+    }
+
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         self.0.check()
     }

@@ -4,7 +4,13 @@ use wattle_contracts::provider::{
     ScriptStatement, SqlControl, SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement, SqlValue,
 };
 
-use super::{Databases, Managed};
+use super::{Databases, Managed, Transaction};
+
+/// The first words of queries. Only the database can tell whether such a statement also writes.
+const QUERY_KEYWORDS: [&str; 6] = ["explain", "select", "show", "table", "values", "with"];
+
+/// The standard statement that gives a transaction one snapshot, and refuses its writes.
+const SET_READ_ONLY: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY";
 
 /// The error of a script, with the line of the statement that caused it, if one did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +28,7 @@ impl From<SqlError> for ScriptFailure {
 }
 
 /// Runs an operator's statements in one transaction, and returns the result of each after the commit. Results are
-/// collected first, so that a slow reader holds no lock.
+/// collected first, so that a slow reader holds no lock. Statements that only read take none at all.
 pub async fn run_script(
     databases: &dyn Databases,
     database: &str,
@@ -30,15 +36,88 @@ pub async fn run_script(
 ) -> Result<Vec<SqlReply>, ScriptFailure> {
     let databases = Managed(databases);
     check_blocks(statements)?;
-    // By itself, a query needs no write lock, and SQLite's `VACUUM` is possible.
+    if statements.iter().any(is_query)
+        && first_write(statements).is_none()
+        && let Some(mut snapshot) = databases.begin_read(database).await?
+    {
+        match run_all(&mut *snapshot, statements).await? {
+            Outcome::Replies(replies) => return Ok(replies),
+            Outcome::Refused(_) => snapshot.end(false).await?,
+        }
+    }
+
+    // SQLite's `VACUUM` is possible only by itself.
     if let [only] = statements {
         let reply = databases.run(database, request(only)).await;
         return Ok(vec![reply.map_err(failure_of(only))?]);
     }
-    let (mut transaction, mut replies, mut bytes) =
-        (databases.begin(database).await?, Vec::new(), 0);
+    let mut transaction = databases.begin(database).await?;
+    let replies = run_all(&mut *transaction, statements).await?.into_replies()?;
+    transaction.end(true).await?;
+    Ok(replies)
+}
+
+/// Like [`run_script`], but refuses statements that write, and commits nothing.
+pub async fn run_queries(
+    databases: &dyn Databases,
+    database: &str,
+    statements: &[ScriptStatement<'_>],
+) -> Result<Vec<SqlReply>, ScriptFailure> {
+    let databases = Managed(databases);
+    check_blocks(statements)?;
+    if let Some(write) = first_write(statements) {
+        return Err(failure_of(write)(not_a_query()));
+    }
+
+    let mut snapshot = match databases.begin_read(database).await? {
+        Some(snapshot) => snapshot,
+        None => {
+            let mut transaction = databases.begin(database).await?;
+            let text = SET_READ_ONLY.into();
+            transaction
+                .run(SqlStatement { text, parameters: Vec::new(), returns_rows: false })
+                .await?;
+            transaction
+        }
+    };
+    run_all(&mut *snapshot, statements).await?.into_replies()
+}
+
+/// The error for a statement that writes where only queries may run.
+pub(super) fn not_a_query() -> SqlError {
+    SqlError::new(
+        SqlErrorKind::Refused,
+        "this statement is not a query, and the request may only read",
+    )
+}
+
+/// The outcome of statements that have had no error.
+enum Outcome {
+    Replies(Vec<SqlReply>),
+    /// One of them writes, and the transaction only reads.
+    Refused(ScriptFailure),
+}
+
+impl Outcome {
+    fn into_replies(self) -> Result<Vec<SqlReply>, ScriptFailure> {
+        match self {
+            Self::Replies(replies) => Ok(replies),
+            Self::Refused(failure) => Err(failure),
+        }
+    }
+}
+
+async fn run_all(
+    transaction: &mut dyn Transaction,
+    statements: &[ScriptStatement<'_>],
+) -> Result<Outcome, ScriptFailure> {
+    let mut replies = Vec::new();
+    let mut bytes = 0;
     for statement in statements {
         let reply = transaction.run(request(statement)).await.map_err(failure_of(statement))?;
+        if let SqlReply::Failed(error) = reply {
+            return Ok(Outcome::Refused(failure_of(statement)(error)));
+        }
         if let SqlReply::Rows(found) = &reply {
             bytes += found.rows.iter().flatten().map(SqlValue::size).sum::<usize>();
         }
@@ -51,8 +130,18 @@ pub async fn run_script(
         }
         replies.push(reply);
     }
-    transaction.end(true).await?;
-    Ok(replies)
+    Ok(Outcome::Replies(replies))
+}
+
+/// The first statement that is neither a query nor controls the transaction.
+fn first_write<'a, 's>(statements: &'a [ScriptStatement<'s>]) -> Option<&'a ScriptStatement<'s>> {
+    statements.iter().find(|one| !is_query(one) && SqlControl::parse(one.text).is_none())
+}
+
+fn is_query(statement: &ScriptStatement<'_>) -> bool {
+    let keyword = statement.keyword().to_ascii_lowercase();
+    QUERY_KEYWORDS.contains(&keyword.as_str())
+        || (keyword == "pragma" && !statement.text.contains('='))
 }
 
 /// Refuses a script whose last `BEGIN` has no end. Its author does not expect a commit.

@@ -16,6 +16,7 @@ mod memory;
 mod pool;
 mod quota;
 mod read_only;
+mod reading;
 mod reclaim;
 mod replica;
 mod statement;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_node_storage::state::StoreGate;
@@ -40,11 +42,12 @@ pub(super) use self::copy::{SqlSnapshot, check_sql_copy, checkpoint};
 pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
 pub(super) use self::read_only::ReadOnlyFile;
+use self::reading::ReadTransaction;
 use self::replica::Lead;
 pub(super) use self::replica::SqliteReplica;
 use crate::error::BackendError;
 use crate::sql::files::{CHECKSUMS, FILE};
-use crate::sql::{Databases, Transaction};
+use crate::sql::{Databases, DatabasesSnapshot, Transaction, snapshot};
 
 /// Maximum number of databases of a provider. A component creates one by opening it.
 const MAX_DATABASES: usize = 100;
@@ -136,6 +139,30 @@ impl Databases for SqliteDatabases {
         })
     }
 
+    fn begin_read<'a>(
+        &'a self,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn Transaction>>, SqlError>> {
+        Box::pin(async move {
+            let transaction = ReadTransaction::begin(self.pool(database)?).await?;
+            Ok(Some(Box::new(transaction) as Box<dyn Transaction>))
+        })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<DatabasesSnapshot, SqlError>> {
+        Box::pin(async move {
+            // A store that has moved must not pass for an empty one.
+            let pass = self.gate.pass();
+            let _pass =
+                pass.map_err(|why| SqlError::new(SqlErrorKind::Unavailable, why.to_string()))?;
+
+            let folder = self.files.clone();
+            let taken = spawn_blocking(move || DatabasesSnapshot::take(&folder)).await;
+            let taken = taken.unwrap_or_else(|error| Err(error.into()));
+            taken.map_err(|error| SqlError::new(SqlErrorKind::Other, format!("{error:#}")))
+        })
+    }
+
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move {
             Ok(self.pool(SqlRequest::DEFAULT)?.take().await?.finish(|_| Ok(())).await?)
@@ -164,14 +191,7 @@ impl Databases for SqliteDatabases {
     }
 
     fn names(&self) -> Option<Vec<String>> {
-        let folders = match fs::read_dir(&self.files) {
-            Ok(entries) => entries.flatten().filter(|entry| entry.path().join(FILE).exists()),
-            Err(error) => return (error.kind() == std::io::ErrorKind::NotFound).then(Vec::new),
-        };
-        let mut names: Vec<String> =
-            folders.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-        names.sort();
-        Some(names)
+        snapshot::names_in(&self.files).ok()
     }
 }
 

@@ -84,6 +84,11 @@ impl Database {
         Ok(Self { inner: Arc::new(inner) })
     }
 
+    /// The folder of its file.
+    pub(crate) fn folder(&self) -> &Path {
+        self.inner.file.path().parent().unwrap_or(Path::new("."))
+    }
+
     /// The stores that have lost data.
     pub(crate) fn losses(&self) -> &SharedLosses {
         self.inner.file.losses()

@@ -14,6 +14,7 @@ mod receive;
 mod replica;
 mod resume;
 mod rows;
+mod snapshot;
 mod spacer;
 mod transfer;
 
@@ -44,6 +45,7 @@ pub use self::merging::{MergeRows, MergeSnapshot, MergeStep, MergeTables};
 pub use self::outside::Outside;
 pub use self::replica::{Change, ReplicaRows};
 pub use self::resume::RowRange;
+pub use self::snapshot::KeySnapshot;
 pub(super) use self::spacer::{SPACER_MARK, is_spacer, store_of};
 pub use self::transfer::Row;
 

@@ -4,7 +4,8 @@
 //! those changes while the caller begins its read transactions. Blobs have no transactions, so from then on a writer
 //! preserves the original of each file before it replaces or deletes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -127,6 +128,21 @@ impl BlobSnapshot {
         let preserved = state.changed.iter().filter(|(_, original)| original.is_some());
         listed.extend(preserved.map(|(file, _)| file.clone()));
         Ok(listed)
+    }
+
+    /// The names in `folder` in the snapshot, given those that were `listed` at any time after it was taken. A subfolder
+    /// may be newer, and then has no files.
+    pub fn names_in(&self, folder: &Path, listed: Vec<OsString>) -> io::Result<BTreeSet<OsString>> {
+        let mut names = BTreeSet::from_iter(listed);
+        let state = self.intact()?;
+        for (file, original) in state.changed.range(folder.to_owned()..) {
+            let Ok(below) = file.strip_prefix(folder) else { break };
+            match original {
+                Some(_) => names.extend(below.iter().next().map(OsString::from)),
+                None => _ = names.remove(below.as_os_str()),
+            }
+        }
+        Ok(names)
     }
 
     /// Opens one of [`Self::files`].

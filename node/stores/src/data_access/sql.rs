@@ -15,9 +15,9 @@ use wattle_contracts::record::{Backend, LimitSpec};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
-use wattle_node_api::{DataLine, SqlQuery};
+use wattle_node_api::{DataLine, READ_ONLY_SQL_QUESTION, SqlQuery};
 use wattle_node_base::question::Question;
-use wattle_node_providers::sql::{Databases, ScriptFailure, open_databases, run_script};
+use wattle_node_providers::sql::{ScriptFailure, open_databases, run_queries, run_script};
 
 use super::office_copy::open_database;
 use super::{DataAccess, invalid, response};
@@ -45,12 +45,8 @@ impl DataAccess {
                 let (copy, _scratch) =
                     access.open_copy(copy).await.map_err(|error| format!("{error:#}"))?;
                 let opened = open_database(copy, query.database.clone()).await;
-                execute(
-                    &*opened.map_err(|error| format!("{error:#}"))?,
-                    &query.database,
-                    &statements,
-                )
-                .await
+                let opened = opened.map_err(|error| format!("{error:#}"))?;
+                lines_of(&statements, run_script(&*opened, &query.database, &statements).await)
             }));
         }
         let desired = self.refresher.fresh_desired_state();
@@ -76,9 +72,10 @@ impl DataAccess {
         let kinds: BTreeSet<&str> =
             split(dialect_of(&backend), &query.script)?.iter().map(kind).collect();
         self.admit(question, &query.database, Vec::from_iter(kinds).join(", "))?;
+        let may_write = question.name != READ_ONLY_SQL_QUESTION;
         let providers = Arc::clone(&self.providers);
         Ok(in_time(query.timeout_millis, async move {
-            run(&*providers, &provider, &backend, &query, is_declared).await
+            run(&*providers, &provider, &backend, &query, is_declared, may_write).await
         }))
     }
 }
@@ -119,6 +116,7 @@ async fn run(
     backend: &Backend,
     query: &SqlQuery,
     is_declared: bool,
+    may_write: bool,
 ) -> Result<Vec<DataLine>, String> {
     let statements = split(dialect_of(backend), &query.script).map_err(|error| error.message)?;
     let databases =
@@ -133,7 +131,11 @@ async fn run(
             query.database
         ));
     }
-    let lines = execute(&*databases, &query.database, &statements).await?;
+    if !may_write {
+        return lines_of(&statements, run_queries(&*databases, &query.database, &statements).await);
+    }
+
+    let lines = lines_of(&statements, run_script(&*databases, &query.database, &statements).await)?;
     if statements.iter().any(|statement| !statement.keyword().eq_ignore_ascii_case("select")) {
         providers.forget_failed_migrations(provider);
         providers.reread_outbox(provider);
@@ -142,12 +144,10 @@ async fn run(
 }
 
 /// The lines with the results of `statements`.
-async fn execute(
-    databases: &dyn Databases,
-    database: &str,
+fn lines_of(
     statements: &[ScriptStatement<'_>],
+    replies: Result<Vec<SqlReply>, ScriptFailure>,
 ) -> Result<Vec<DataLine>, String> {
-    let replies = run_script(databases, database, statements).await;
     let replies = replies.map_err(|ScriptFailure { line, error }| {
         if Reason::NotLeading.matches(&error.why) {
             return error.why;

@@ -7,13 +7,11 @@ pub(super) mod format;
 mod load;
 mod uploads;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use futures::FutureExt as _;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
@@ -45,9 +43,6 @@ const QUEUED_LINES: usize = 4;
 
 /// The number of keys or objects that are read or written at the same time.
 const CONCURRENCY: usize = 16;
-
-/// The precision of expiry times in a copy. They are computed from the time that is left, which varies between two reads.
-const COPY_EXPIRY_MILLIS: u64 = 10_000;
 
 /// A store of which this node has the data.
 struct ServedStore {
@@ -96,7 +91,7 @@ impl DataAccess {
                 origin,
             })
             .await?;
-            Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out, 1).await?)))
+            Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out).await?)))
         })))
     }
 
@@ -143,7 +138,7 @@ impl DataAccess {
     fn records(&self, store: ServedStore) -> mpsc::Receiver<DataLine> {
         let uploads = Arc::clone(&self.uploads);
         lines_of(move |out| async move {
-            let count = dump::dump(&store, &uploads, Writer::new(out), COPY_EXPIRY_MILLIS).await?;
+            let count = dump::dump(&store, &uploads, Writer::new(out)).await?;
             Ok(Some(DataLine::Entries(count)))
         })
     }
@@ -280,17 +275,6 @@ impl ServedStore {
             ),
             _ => Contents::Containers(blobstore::embedded(&folder)?),
         })
-    }
-
-    /// Writes a snapshot of the database `name`, one of `all`, to the new file `to`.
-    async fn export(&self, all: &dyn Databases, name: &str, to: PathBuf) -> Result<()> {
-        if !matches!(self.access, Access::Replica(_)) {
-            return Ok(all.export(name, to).await?);
-        }
-        // A connection of the embedded backend would write to the replica's files.
-        let folder = self.place().folder;
-        let name = name.to_owned();
-        spawn_blocking(move || sql::export_from_replica(&folder, &name, &to)).await?
     }
 
     /// Lists one page of the keys of a key-value store.

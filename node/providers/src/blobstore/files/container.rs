@@ -17,7 +17,7 @@ use crate::error::{BackendError, Variant};
 
 /// The number of leading digits of a file's name that select its subfolder. A single folder for all objects would be
 /// slow to list in pages.
-const SHARD: usize = 2;
+pub(super) const SHARD: usize = 2;
 
 /// A container, which may not exist.
 pub(super) struct Container {
@@ -45,7 +45,12 @@ pub(super) fn file_name(name: &str) -> String {
 
 /// Opens the file of an object, which must be named after the name in its header.
 pub(super) fn open_object(path: &Path) -> io::Result<Object> {
-    let object = Object::open(File::open(path)?)?;
+    object_in(File::open(path)?, path)
+}
+
+/// The same for a `file` that is open, and whose place is `path`.
+pub(super) fn object_in(file: File, path: &Path) -> io::Result<Object> {
+    let object = Object::open(file)?;
     if path.ends_with(file_name(&object.header.name)) { Ok(object) } else { Err(damaged()) }
 }
 
@@ -68,10 +73,7 @@ pub(super) fn names(root: &Path) -> Result<Vec<String>, BackendError> {
             Ok(Object { header, .. }) if folder == *file_name(&header.name) => {
                 names.push(header.name)
             }
-            Ok(_) => {
-                let why = "a container has lost its name in a repair: copy its objects to another one, and delete it";
-                return Err(BackendError::other(why));
-            }
+            Ok(_) => return Err(nameless()),
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             Err(error) => return Err(failed(error)),
@@ -79,6 +81,13 @@ pub(super) fn names(root: &Path) -> Result<Vec<String>, BackendError> {
     }
     names.sort_unstable();
     Ok(names)
+}
+
+/// The error for a container whose folder does not fit the name in its description.
+pub(super) fn nameless() -> BackendError {
+    BackendError::other(
+        "a container has lost its name in a repair: copy its objects to another one, and delete it",
+    )
 }
 
 impl Container {

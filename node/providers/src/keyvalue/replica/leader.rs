@@ -12,7 +12,7 @@ use wattle_contracts::provider::{
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::consensus::Recalled;
 use wattle_node_storage::state::{
-    Change, KeyOf, KeyValueTables, Outside, StoreAway, StoreReadError, note_damage,
+    Change, KeyOf, KeySnapshot, KeyValueTables, Outside, StoreAway, StoreReadError, note_damage,
 };
 
 use super::{Data, Effect, State};
@@ -272,6 +272,15 @@ impl Store for Leader {
             let rows = EmbeddedStore::new(&tables, &self.data.storage);
             let page = self.scan(rows.keys(from)).await;
             page.map_err(|deposed| BackendError::Unreachable(deposed.into()))?
+        })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>, BackendError>> {
+        Box::pin(async move {
+            let tables = self.tables();
+            let rows = EmbeddedStore::new(&tables, &self.data.storage);
+            let snapshot = self.scan(rows.snapshot()).await;
+            snapshot.map_err(|deposed| BackendError::Unreachable(deposed.into()))?
         })
     }
 

@@ -23,6 +23,9 @@ use super::replica::View;
 /// Maximum number of connections. One writes at a time, while the others read.
 pub(super) const MAX_CONNECTIONS: usize = 8;
 
+/// Maximum number of further connections, for operators' queries.
+const MAX_OPERATOR_CONNECTIONS: usize = 4;
+
 /// Timeout of the wait for a free connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,6 +40,7 @@ pub(super) struct Pool {
     gate: Arc<StoreGate>,
     idle: Mutex<Vec<Guarded>>,
     permits: Arc<Semaphore>,
+    operator_permits: Arc<Semaphore>,
     /// The one turn to write. SQLite's own waiters sleep and retry, so under load newcomers would take its lock first.
     writers: Arc<Semaphore>,
     handoff: Arc<Handoff>,
@@ -105,6 +109,7 @@ impl Pool {
             gate,
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            operator_permits: Arc::new(Semaphore::new(MAX_OPERATOR_CONNECTIONS)),
             writers: Arc::new(Semaphore::new(1)),
             handoff: Arc::default(),
             finishing: Notify::new(),
@@ -133,6 +138,16 @@ impl Pool {
     /// A connection without the turn to write.
     pub(super) async fn take(self: Arc<Self>) -> Result<InUse, SqlError> {
         self.enter()?.reader().await
+    }
+
+    /// The same for an operator, who waits only for other operators. The timeout of the query bounds that wait.
+    pub(super) async fn take_for_operator(self: Arc<Self>) -> Result<InUse, SqlError> {
+        let permit = Arc::clone(&self.operator_permits).acquire_owned().await;
+        let permit = permit.map_err(|_| aborted())?;
+
+        let access = self.enter()?;
+        let connection = access.pool.idle().pop();
+        Ok(InUse { connection, _permit: permit, turn: None, access })
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {

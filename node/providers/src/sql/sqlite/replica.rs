@@ -295,7 +295,12 @@ impl Store {
                     self.apply_effect(&write, index, &Effect::decode(bytes).ok_or_else(malformed)?)?
                 }
             }
-            self.state.lock().applied = index;
+
+            let mut state = self.state.lock();
+            state.applied = index;
+            if let Some(lead) = &state.lead {
+                lead.note_applied();
+            }
         }
         Ok(())
     }

@@ -151,7 +151,8 @@ fn bind(prepared: &mut Statement<'_>, index: usize, value: &SqlValue) -> rusqlit
     }
 }
 
-fn run_prepared(
+/// Runs a statement after [`prepare`].
+pub(super) fn run_prepared(
     connection: &Guarded,
     mut prepared: Compiled<'_>,
     statement: &SqlStatement,

@@ -12,10 +12,10 @@ use super::{KeyValueTables, StoreReadError, VALUES, WritableValues, spacer};
 use crate::state::{DamagedPage, catch_damage};
 
 /// Maximum size of the keys and values in one part, in bytes.
-const PART_BYTES: usize = 4 << 20;
+pub(super) const PART_BYTES: usize = 4 << 20;
 
 /// Maximum number of rows in one part.
-const PART_ROWS: usize = 8192;
+pub(super) const PART_ROWS: usize = 8192;
 
 /// The overhead of a row in addition to its names and value, in bytes.
 const ROW_BYTES: usize = 32;

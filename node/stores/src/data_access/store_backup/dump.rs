@@ -1,54 +1,106 @@
-//! Reads a store into a backup.
+//! Reads a store into a backup: an embedded one from a snapshot, and an external one key by key.
 
-use std::fs::File;
+use std::fs::{self, File};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
 use wattle_node_local::timestamp;
-use wattle_node_providers::blobstore::Containers;
-use wattle_node_providers::error::BackendError;
-use wattle_node_providers::sql::Databases;
+use wattle_node_providers::blobstore::{ObjectSnapshot, SnapshotEntry};
+use wattle_node_providers::sql::DatabasesSnapshot;
+use wattle_node_storage::state::KeySnapshot;
 
-use super::format::{Record, Section, Writer};
-use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
+use super::format::{Data, Record, Section, Writer};
+use super::{Access, CONCURRENCY, Contents, ServedStore, Uploads};
 
-/// Writes the records of `store`, and returns its number of keys, databases or objects. Expiry times are rounded up to a
-/// multiple of `precision`, in milliseconds.
-pub(super) async fn dump(
-    store: &ServedStore,
-    uploads: &Uploads,
-    mut out: Writer,
-    precision: u64,
-) -> Result<u64> {
-    let count = match store.open().await? {
-        Contents::Keys => keys(store, &mut out, precision).await?,
-        Contents::Databases(all) => databases(store, &*all, uploads, &mut out).await?,
-        Contents::Containers(all) => objects(&*all, &mut out).await?,
-    };
+/// Writes the records of `store`, and returns its number of keys, databases or objects.
+pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) -> Result<u64> {
+    match store.open().await? {
+        Contents::Keys => match key_snapshot(store).await? {
+            Some(snapshot) => spawn_blocking(move || keys(snapshot, out)).await?,
+            None => external_keys(store, out).await,
+        },
+        Contents::Databases(all) => databases(all.snapshot().await?, uploads, out).await,
+        Contents::Containers(all) => {
+            let snapshot = all.snapshot().await?;
+            spawn_blocking(move || objects(snapshot, out)).await?
+        }
+    }
+}
+
+/// `None` for an external store.
+async fn key_snapshot(store: &ServedStore) -> Result<Option<KeySnapshot>> {
+    if matches!(store.access, Access::Provider(_)) {
+        return Ok(store.providers.key_snapshot(&store.id).await?);
+    }
+    Ok(Some(store.place().tables.snapshot(&store.id.to_string()).await?))
+}
+
+/// Blocks.
+fn keys(mut snapshot: KeySnapshot, mut out: Writer) -> Result<u64> {
+    let runtime = Handle::current();
+    let mut count = 0;
+    while let Some(((bucket, key), stored)) = snapshot.next_key()? {
+        let record = Record::Key { bucket, key, expires_at: stored.expires_at_millis };
+        runtime.block_on(out.record(record, stored.value.len() as u64, data_of(stored.value)))?;
+        count += 1;
+    }
+    runtime.block_on(out.flush())?;
+    Ok(count)
+}
+
+async fn databases(snapshot: DatabasesSnapshot, uploads: &Uploads, mut out: Writer) -> Result<u64> {
+    // All are copied before the first is sent, since their logs grow for as long as the snapshot is open.
+    let scratch = uploads.scratch()?;
+    let folder = scratch.path().to_owned();
+    let files = spawn_blocking(move || snapshot.write_to(&folder)).await??;
+
+    let count = files.len() as u64;
+    for (name, file) in files {
+        let copy = Section::of(File::open(&file)?)?;
+        fs::remove_file(file)?;
+        out.record(Record::Database(name), copy.size(), copy.data()).await?;
+    }
     out.flush().await?;
     Ok(count)
 }
 
-async fn keys(store: &ServedStore, out: &mut Writer, precision: u64) -> Result<u64> {
+/// Blocks.
+fn objects(snapshot: Box<dyn ObjectSnapshot>, mut out: Writer) -> Result<u64> {
+    let runtime = Handle::current();
+    let mut count = 0;
+    snapshot.walk(&mut |entry| match entry {
+        SnapshotEntry::Container(name) => {
+            runtime.block_on(out.record(Record::Container(name.into()), 0, stream::empty().boxed()))
+        }
+        SnapshotEntry::Object { container, name, size, data } => {
+            count += 1;
+            let record = Record::Object { container: container.into(), name };
+            runtime.block_on(out.record(record, size, data))
+        }
+    })?;
+    runtime.block_on(out.flush())?;
+    Ok(count)
+}
+
+async fn external_keys(store: &ServedStore, mut out: Writer) -> Result<u64> {
     let (mut count, mut cursor) = (0, None);
     loop {
         let page = store.keys(cursor).await?;
-        let reads: Vec<_> = page
-            .keys
-            .into_iter()
-            .map(|(bucket, key)| read_key(store, bucket, key, precision))
-            .collect();
+        let reads: Vec<_> =
+            page.keys.into_iter().map(|(bucket, key)| read_key(store, bucket, key)).collect();
         let mut reads = stream::iter(reads).buffered(CONCURRENCY);
         while let Some(found) = reads.try_next().await? {
             if let Some((record, value)) = found {
-                out.record(record, value.len() as u64, stream::iter([Ok(value.into())]).boxed())
-                    .await?;
+                out.record(record, value.len() as u64, data_of(value)).await?;
                 count += 1;
             }
         }
         cursor = page.next;
         if cursor.is_none() {
+            out.flush().await?;
             return Ok(count);
         }
     }
@@ -59,15 +111,13 @@ async fn read_key(
     store: &ServedStore,
     bucket: String,
     key: String,
-    precision: u64,
 ) -> Result<Option<(Record, Vec<u8>)>> {
     let (value, ttl) =
         (store.ask(&bucket, Op::Get(key.clone())), store.ask(&bucket, Op::TimeToLive(key.clone())));
     let replies = futures::future::try_join(value, ttl).await?;
     match replies {
         (KeyValueReply::Value(Some(value)), KeyValueReply::TimeToLive(Some(ttl))) => {
-            let expires_at =
-                ttl.map(|ttl| timestamp::now().0.saturating_add(ttl).next_multiple_of(precision));
+            let expires_at = ttl.map(|ttl| timestamp::now().0.saturating_add(ttl));
             Ok(Some((Record::Key { bucket, key, expires_at }, value)))
         }
         (KeyValueReply::Value(_), KeyValueReply::TimeToLive(_)) => Ok(None),
@@ -75,54 +125,6 @@ async fn read_key(
     }
 }
 
-async fn databases(
-    store: &ServedStore,
-    all: &dyn Databases,
-    uploads: &Uploads,
-    out: &mut Writer,
-) -> Result<u64> {
-    let mut count = 0;
-    for name in names_of(all)? {
-        let folder = uploads.scratch()?;
-        let path = folder.path().join("database");
-        store
-            .export(all, &name, path.clone())
-            .await
-            .with_context(|| format!("can't copy the database `{name}`"))?;
-        let copy = Section::of(File::open(path)?)?;
-        out.record(Record::Database(name), copy.size(), copy.data()).await?;
-        count += 1;
-    }
-    Ok(count)
-}
-
-/// Omits containers and objects that are deleted meanwhile.
-async fn objects(all: &dyn Containers, out: &mut Writer) -> Result<u64> {
-    let mut count = 0;
-    for container in all.names().await? {
-        out.record(Record::Container(container.clone()), 0, stream::empty().boxed()).await?;
-        let mut cursor = None;
-        while let Some((names, next)) = unless_deleted(all.list(&container, cursor).await)? {
-            for name in names {
-                let found = unless_deleted(all.read(&container, &name, (0, u64::MAX)).await)?;
-                if let Some((size, data)) = found {
-                    out.record(Record::Object { container: container.clone(), name }, size, data)
-                        .await?;
-                    count += 1;
-                }
-            }
-            cursor = next;
-            if cursor.is_none() {
-                break;
-            }
-        }
-    }
-    Ok(count)
-}
-
-fn unless_deleted<T>(outcome: Result<T, BackendError>) -> Result<Option<T>, BackendError> {
-    match outcome {
-        Err(BackendError::NotFound(_)) => Ok(None),
-        outcome => outcome.map(Some),
-    }
+fn data_of(value: Vec<u8>) -> Data {
+    stream::iter([Ok(value.into())]).boxed()
 }

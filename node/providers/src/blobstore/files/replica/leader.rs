@@ -20,7 +20,7 @@ use super::transfer::Transfer;
 use crate::blobstore::files::container::file_name;
 use crate::blobstore::files::header::Header;
 use crate::blobstore::files::{Files, joined};
-use crate::blobstore::{Containers, ObjectPage};
+use crate::blobstore::{Containers, ObjectPage, ObjectSnapshot};
 use crate::error::BackendError;
 
 /// The containers during one tenure.
@@ -241,6 +241,10 @@ impl Containers for Leader {
 
     fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
         Box::pin(async move { self.0.log.confirmed(self.0.files.names().await).await })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Box<dyn ObjectSnapshot>, BackendError>> {
+        Box::pin(async move { self.0.log.confirmed(self.0.files.snapshot().await).await })
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {

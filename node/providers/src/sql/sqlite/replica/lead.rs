@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::Shared;
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::watch;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_contracts::wire::reasons::Reason;
 
@@ -26,6 +27,8 @@ pub(in crate::sql::sqlite) struct Lead {
     store: Weak<Store>,
     /// The number of proposals, and the last one.
     last: Mutex<(u64, Option<Shared<Pending>>)>,
+    /// The number of those that are applied.
+    applied: watch::Sender<u64>,
     /// The number of parts of large transactions that are proposed and not applied.
     parts: Mutex<usize>,
     part_applied: Condvar,
@@ -42,6 +45,7 @@ impl Lead {
             limits,
             store: Arc::downgrade(store),
             last: Mutex::default(),
+            applied: watch::Sender::default(),
             parts: Mutex::new(0),
             part_applied: Condvar::new(),
         })
@@ -100,6 +104,20 @@ impl Lead {
         let mut parts = self.parts.lock();
         *parts = parts.saturating_sub(1);
         self.part_applied.notify_one();
+    }
+
+    pub(super) fn note_applied(&self) {
+        self.applied.send_modify(|count| *count += 1);
+    }
+
+    /// Waits until the replica's files have all proposals so far.
+    pub(super) async fn until_applied(&self) -> Result<(), SqlError> {
+        let Mark(proposed) = self.mark();
+        let mut applied = self.applied.subscribe();
+        tokio::select! {
+            _ = applied.wait_for(|count| *count >= proposed) => Ok(()),
+            () = self.tenure.ended() => Err(not_leading()),
+        }
     }
 
     pub(super) fn mark(&self) -> Mark {

@@ -14,7 +14,7 @@ use super::lead::{Lead, not_leading};
 use crate::error::BackendError;
 use crate::replication::{Deposed, Pending};
 use crate::sql::sqlite::SqliteDatabases;
-use crate::sql::{Databases, Transaction};
+use crate::sql::{Databases, DatabasesSnapshot, Transaction};
 
 pub(super) struct LeaderDatabases {
     local: SqliteDatabases,
@@ -27,6 +27,12 @@ struct LeaderTransaction {
     /// Covers all that the transaction reads, since it holds the write lock from its beginning.
     snapshot: Shared<Pending>,
     _pass: GatePass,
+}
+
+/// An operator's queries on a snapshot that a majority has.
+struct LeaderRead {
+    local: Box<dyn Transaction>,
+    lead: Arc<Lead>,
 }
 
 impl LeaderDatabases {
@@ -79,6 +85,35 @@ impl Databases for LeaderDatabases {
             };
             let (lead, snapshot) = (Arc::clone(&self.lead), self.lead.barrier(mark));
             Ok(Box::new(LeaderTransaction { local, lead, snapshot, _pass }) as Box<dyn Transaction>)
+        })
+    }
+
+    fn begin_read<'a>(
+        &'a self,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn Transaction>>, SqlError>> {
+        Box::pin(async move {
+            let mark = self.lead.mark();
+            let _pass = self.hold()?;
+            let local = tokio::select! {
+                local = self.local.begin_read(database) => local?,
+                () = self.lead.tenure.ended() => return Err(not_leading()),
+            };
+
+            // The snapshot may have commits that no majority has yet.
+            self.lead.barrier(mark).await.map_err(|_| not_leading())?;
+            let lead = Arc::clone(&self.lead);
+            Ok(local.map(|local| Box::new(LeaderRead { local, lead }) as Box<dyn Transaction>))
+        })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<DatabasesSnapshot, SqlError>> {
+        Box::pin(async move {
+            // A commit is acknowledged before it is applied, and the snapshot has only what is applied.
+            self.lead.until_applied().await?;
+            let snapshot = self.local.snapshot().await;
+            self.lead.tenure.confirm().await.map_err(|_| not_leading())?;
+            snapshot
         })
     }
 
@@ -144,6 +179,23 @@ impl Transaction for LeaderTransaction {
             }
             outcome
         })
+    }
+}
+
+impl Transaction for LeaderRead {
+    fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        Box::pin(async move {
+            // The end of the tenure closes the view. The next leader can run the queries again.
+            tokio::select! {
+                biased;
+                () = self.lead.tenure.ended() => Err(not_leading()),
+                outcome = self.local.run(statement) => outcome,
+            }
+        })
+    }
+
+    fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
+        self.local.end(commit)
     }
 }
 
