@@ -30,6 +30,7 @@ pub mod record;
 pub mod secret;
 pub mod section;
 pub mod sql_effect;
+pub mod store_import;
 #[path = "../target.rs"]
 pub mod target;
 pub mod token;
@@ -61,6 +62,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "secret", holds: secret::holds, seeds: secret::seeds },
     Target { name: "section", holds: section::holds, seeds: section::seeds },
     Target { name: "sql_effect", holds: sql_effect::holds, seeds: sql_effect::seeds },
+    Target { name: "store_import", holds: store_import::holds, seeds: store_import::seeds },
     Target { name: "token", holds: token::holds, seeds: token::seeds },
 ];
 

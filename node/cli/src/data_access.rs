@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::read_limited;
-use wattle_contracts::record::{ProviderSpec, StoreInstance};
+use wattle_contracts::record::{App, ProviderSpec, StoreInstance};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
@@ -80,6 +80,22 @@ impl StoreArgs {
         }
     }
 
+    /// The way to `home`, or else to the node that serves `store` now, for a series of questions.
+    pub(crate) async fn connect(
+        &self,
+        home: Option<NodeId>,
+        store: &ComponentId,
+    ) -> Result<(Asker, NodeId)> {
+        let client = self.node.client()?;
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let app = declared_app(&client, store).await?;
+        let node = match home {
+            Some(node) => node,
+            None => self.locate(&client, store, spec_of(app.as_ref(), store)?, &nodes).await?.0,
+        };
+        Ok((Asker::new(&self.node, &nodes)?, node))
+    }
+
     /// The node that is to become the home of `store`, if that waits for a backup in a rebuilt site.
     pub(crate) async fn awaiting_home(
         &self,
@@ -142,9 +158,7 @@ impl StoreArgs {
     ) -> Result<Option<OfficeCopy>> {
         let client = self.node.client()?;
         let app = declared_app(&client, store).await?;
-        let Some(spec) = app.as_ref().and_then(|app| app.providers.get(&store.name)) else {
-            bail!("no provider `{store}` is declared in this mesh; see: wattle app ls");
-        };
+        let spec = spec_of(app.as_ref(), store)?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let asker = Asker::new(&self.node, &nodes)?;
         let located = match home {
@@ -318,6 +332,13 @@ pub(crate) fn serving_node<'a>(
     let live =
         nodes.iter().copied().filter(|node| node.is_self || node.status == MemberStatus::Alive);
     live.filter(serves).max_by_key(|node| (is_home(node), node.is_self, node.connected))
+}
+
+/// The declaration of `store` in its `app`.
+pub(crate) fn spec_of<'a>(app: Option<&'a App>, store: &ComponentId) -> Result<&'a ProviderSpec> {
+    app.and_then(|app| app.providers.get(&store.name)).with_context(|| {
+        format!("no provider `{store}` is declared in this mesh; see: wattle app ls")
+    })
 }
 
 /// Reads a file of at most `max` bytes; standard input for `-`.

@@ -1,5 +1,6 @@
 //! Command output: tables for operators, JSON for programs, and log lines on standard error.
 
+mod progress;
 mod table;
 
 use std::io::{IsTerminal as _, Write};
@@ -14,6 +15,7 @@ use wattle_contracts::redact::redact;
 use wattle_node_api::ChangeReply;
 use wattle_node_daemon::NodeLogExport;
 
+pub(crate) use self::progress::{progress_bar, spinner};
 use super::Verb;
 pub(super) use wattle_node_local::timestamp::rfc3339;
 
@@ -119,6 +121,11 @@ fn escape(text: &str, kept: &[char]) -> String {
 /// Writes the outcome of a command: `value` if JSON was requested, else `text`.
 pub(super) fn print_outcome(json: bool, value: &serde_json::Value, text: &str) -> Result<()> {
     if json { print_json(value) } else { print(text) }
+}
+
+/// A number with its noun, as in `2 rows`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Writes `value` as JSON.

@@ -14,7 +14,7 @@ mod rebuild;
 mod rename;
 mod roster;
 mod set;
-mod sheet;
+pub(crate) mod sheet;
 mod show;
 mod survey;
 mod values;

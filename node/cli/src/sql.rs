@@ -100,5 +100,8 @@ fn print_text(results: &[StatementResult], is_csv: bool) -> Result<()> {
     if let Some(changed) = results::changes(results) {
         eprintln!("{changed}");
     }
+    if let Some(warning) = results::formula_warning(results) {
+        eprintln!("{warning}");
+    }
     print(&results::csv(results))
 }

@@ -6,6 +6,12 @@ mod backup;
 mod check;
 mod conflicts;
 mod copy;
+#[cfg(feature = "sqlite")]
+mod export;
+#[cfg(feature = "sqlite")]
+mod formats;
+#[cfg(feature = "sqlite")]
+mod import;
 mod ls;
 mod mv;
 pub(crate) mod office_copy;
@@ -14,6 +20,7 @@ pub(crate) mod replicas;
 mod rm;
 mod sites;
 mod take_over;
+mod upload;
 
 use std::collections::BTreeMap;
 
@@ -67,6 +74,19 @@ pub(super) enum StoreVerb {
     ///
     /// The file is verified before anything is changed. Apps keep running, and see the data as it arrives.
     Restore(backup::Restore),
+    /// Bring an SQLite file, an SQL dump or CSV into a store.
+    ///
+    /// A file or a dump becomes the database. CSV with --table adds and updates rows by their key, and writes only those that
+    /// differ. Each is one transaction. A key-value store takes CSV with the columns `key` and `value`, and every store takes a
+    /// backup; both work like `wattle store restore`.
+    #[cfg(feature = "sqlite")]
+    Import(import::Import),
+    /// Write a database as an SQLite file or an SQL dump, or a table or keys as CSV.
+    ///
+    /// Apps keep running. In CSV, an apostrophe marks each text that a spreadsheet would take for a formula or a number, and
+    /// `wattle store import` removes it.
+    #[cfg(feature = "sqlite")]
+    Export(export::Export),
     /// Delete the data of a store that no app declares any more.
     Rm(rm::Rm),
     /// Read all stored data on all nodes, and compare it with its checksums and with the other replicas.
@@ -94,6 +114,10 @@ impl StoreVerb {
             Self::Copy(verb) => verb.run().await,
             Self::Backup(verb) => verb.run().await,
             Self::Restore(verb) => verb.run().await,
+            #[cfg(feature = "sqlite")]
+            Self::Import(verb) => verb.run().await,
+            #[cfg(feature = "sqlite")]
+            Self::Export(verb) => verb.run().await,
             Self::Rm(verb) => verb.run().await,
             Self::Check(verb) => verb.run().await,
             Self::Repair(verb) => verb.run().await,

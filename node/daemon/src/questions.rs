@@ -19,10 +19,11 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::READ_ONLY_SQL_QUESTION;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
-    ContinueStore, ContinueWith, KEY_VALUE_QUESTION, LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS,
-    MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION,
-    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep,
-    SHOW_MESSAGE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION, WAITING_QUESTION,
+    ContinueStore, ContinueWith, IMPORT_STORE_QUESTION, KEY_VALUE_QUESTION, LOG_ORDER_QUESTION,
+    LogQuery, MAX_ARGUMENTS, MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION,
+    OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION,
+    RESTORE_STORE_QUESTION, RestoreStep, SHOW_MESSAGE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION,
+    WAITING_QUESTION,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
@@ -130,6 +131,7 @@ impl QuestionService {
             BACKUP_STORE_QUESTION => self.data.answer_backup(question),
             RESTORE_STORE_QUESTION => self.data.answer_restore(question),
             OFFICE_COPIES_QUESTION => Ok(self.data.answer_copies(question)),
+            IMPORT_STORE_QUESTION => self.data.answer_import(question),
             CONFLICTS_QUESTION => self.data.answer_conflicts(question),
             MIGRATIONS_QUESTION => self.data.answer_migrations(question),
             unknown => {
@@ -339,6 +341,7 @@ fn acts_on_declaration(question: &Question) -> bool {
         | "repair-store"
         | BACKUP_STORE_QUESTION
         | CONTINUE_STORE_QUESTION
+        | IMPORT_STORE_QUESTION
         | KEY_VALUE_QUESTION
         | READ_ONLY_SQL_QUESTION
         | SQL_QUESTION

@@ -3,6 +3,7 @@
 mod answer;
 mod component;
 pub(crate) mod files;
+mod import;
 mod managed;
 mod migrator;
 mod process;
@@ -26,6 +27,7 @@ use crate::replication::Machine;
 
 pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
+pub use self::import::{APP_TABLES, FileImport, LINE_COLUMN, RowCounts, quoted};
 pub use self::managed::Managed;
 pub use self::migrator::{MigrationPlan, Migrator};
 pub use self::routed::{DatabaseLink, RoutedDatabase};
@@ -33,7 +35,9 @@ pub use self::script::{ScriptFailure, run_queries, run_script};
 pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases};
 pub use self::snapshot::DatabasesSnapshot;
 #[cfg(feature = "sqlite")]
-pub use self::sqlite::{MemoryDatabases, SqlEnvironment};
+pub use self::sqlite::{
+    MemoryDatabases, SqlEnvironment, drop_outbox, open_file, record_migrations, recorded_migrations,
+};
 pub use self::transactions::{Owner, Transactions, is_over};
 
 /// The contract under which operations are sent between nodes.
@@ -128,6 +132,15 @@ pub trait Databases: Send + Sync {
         _from: PathBuf,
         _provider: &'a ComponentId,
     ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async { Err(has_no_files()) })
+    }
+
+    /// Imports an operator's file in one transaction. The embedded backend can.
+    fn import_file<'a>(
+        &'a self,
+        _database: &'a str,
+        _import: FileImport,
+    ) -> BoxFuture<'a, Result<RowCounts, SqlError>> {
         Box::pin(async { Err(has_no_files()) })
     }
 }

@@ -23,7 +23,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 pub use self::store_backup::Uploads;
-pub use self::store_backup::format::DataOrigin;
+pub use self::store_backup::format::{DataOrigin, Record as BackupRecord, read_backup};
 pub(crate) use self::store_backup::format::{
     Head as BackupHead, Section, VERSION as BACKUP_VERSION,
 };

@@ -117,6 +117,7 @@ mod sql_replicas;
 mod store_administration;
 mod store_backups;
 mod store_forks;
+mod store_imports;
 mod store_transfers;
 mod stores;
 mod streaming;

@@ -122,6 +122,8 @@ pub enum DataLine {
     OtherBuckets(Vec<String>),
     /// The id under which the node receives a backup.
     Upload(u64),
+    /// The effect of an import on a table.
+    Imported(crate::ImportedRows),
     /// The id of the store that a backup is restored into.
     StoreId(String),
     /// The number of keys, databases or objects that were backed up or restored.

@@ -1,18 +1,19 @@
 //! Streams a bundle between the stick and the node.
 
 use std::io;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::ProgressBar;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::{block_in_place, spawn_blocking};
 use wattle_contracts::bundle::{Index, Part};
 use wattle_node_api::{CheckReply, Client, PackOutcome, PackReport, PackRequest, TakeReport};
 use wattle_node_bundle::{Deframer, PackEvent, Parts, ReadError, StickWriter, length_prefix};
+
+use crate::output::progress_bar;
 
 /// A bundle on a stick, whose index is intact.
 pub(super) struct Bundle {
@@ -30,7 +31,7 @@ impl Bundle {
 
     /// Has the node take the bundle.
     pub(super) async fn take(&self, client: &Client) -> Result<TakeReport> {
-        let bar = progress(format!("taking from {}", self.index.from), Some(self.index.size()));
+        let bar = progress_bar(format!("taking from {}", self.index.from), Some(self.index.size()));
         let parts = [self.parts_of(true), self.parts_of(false)].concat();
         self.upload(client, "/v1/bundles/take", parts, bar).await
     }
@@ -42,7 +43,7 @@ impl Bundle {
 
     /// Reads all parts, and checks their digests.
     pub(super) fn verify(&self) -> Result<(), ReadError> {
-        let bar = progress("verifying".into(), Some(self.index.size()));
+        let bar = progress_bar("verifying".into(), Some(self.index.size()));
         let mut chunks = self.parts.chunks(self.index.parts().copied().collect());
         chunks.try_for_each(|chunk| chunk.map(|chunk| bar.inc(chunk.len() as u64)))
     }
@@ -100,7 +101,7 @@ async fn receive(
     writer: &mut StickWriter,
     request: &PackRequest,
 ) -> Result<PackReport> {
-    let bar = progress(format!("packing for {}", request.to), None);
+    let bar = progress_bar(format!("packing for {}", request.to), None);
     let mut body = client.post_for_stream("/v1/bundles/pack", request).await?;
     let mut deframer = Deframer::new(PackEvent::MAX_BYTES);
     while let Some(piece) = body.next().await {
@@ -121,21 +122,4 @@ async fn receive(
         }
     }
     bail!("the node has stopped; run the command again")
-}
-
-/// A progress bar on standard error, if that is a terminal. It disappears when it is dropped.
-fn progress(what: String, bytes: Option<u64>) -> ProgressBar {
-    let (bar, template) = match bytes {
-        Some(bytes) => {
-            (ProgressBar::new(bytes), "{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left")
-        }
-        None => (ProgressBar::new_spinner(), "{spinner} {msg}: {bytes}, {bytes_per_sec}"),
-    };
-    let style =
-        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let bar = bar.with_style(style).with_message(what).with_finish(ProgressFinish::AndClear);
-    if !bar.is_hidden() {
-        bar.enable_steady_tick(Duration::from_millis(200));
-    }
-    bar
 }

@@ -197,6 +197,20 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("store repair", &["wattle store repair shop/carts"]),
     ("store take-over", &["wattle store take-over chain/shop --cell north"]),
     ("store conflicts", &["wattle store conflicts chain/prices"]),
+    (
+        "store import",
+        &[
+            "wattle store import shop/orders old.sqlite --at-migration 3",
+            "wattle store import shop/orders prices.csv --table prices",
+        ],
+    ),
+    (
+        "store export",
+        &[
+            "wattle store export shop/orders orders.sqlite",
+            "wattle store export shop/orders prices.csv --table prices",
+        ],
+    ),
     ("store backup", &["wattle store backup shop/orders orders.bak"]),
     ("store restore", &["wattle store restore orders.bak shop/orders"]),
     (

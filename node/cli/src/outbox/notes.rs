@@ -7,8 +7,7 @@ use wattle_contracts::message::Group;
 use wattle_node_api::{OutboxGroup, OutboxReply, published_text};
 
 use super::holders::OutboxHolders;
-use super::orders::counted;
-use crate::output::shown;
+use crate::output::{counted, shown};
 
 /// The notes about the outboxes of `all` nodes, the most urgent first.
 pub(super) fn describe(holders: &OutboxHolders, all: &BTreeMap<NodeId, OutboxReply>) -> String {

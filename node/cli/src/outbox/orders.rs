@@ -13,7 +13,7 @@ use super::holders::{OutboxHolders, OutboxScope};
 use super::{CHANGE_TIMEOUT, print_mesh, target};
 use crate::NodeArgs;
 use crate::audit::moment;
-use crate::output::print;
+use crate::output::{counted, print};
 use crate::questions::first_few;
 
 #[derive(Args)]
@@ -224,8 +224,4 @@ fn total(replies: &BTreeMap<NodeId, LogOrderReply>) -> LogOrderReply {
         left_on_node: sum(|reply| reply.left_on_node),
         left_in_logs: sum(|reply| reply.left_in_logs),
     }
-}
-
-pub(super) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

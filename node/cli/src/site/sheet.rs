@@ -1,7 +1,7 @@
 //! The table of sites as a CSV file, in the forms in which spreadsheets save it.
 
-pub(super) mod cell;
-mod encoding;
+pub(crate) mod cell;
+pub(crate) mod encoding;
 #[cfg(test)]
 mod tests;
 
@@ -13,10 +13,10 @@ use anyhow::{Context as _, Result, ensure};
 pub(super) const SITE_COLUMN: &str = "site";
 
 /// The separators that are tried, in order of preference.
-const SEPARATORS: [u8; 4] = *b",;\t|";
+pub(crate) const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// Maximum number of rows that are searched for the headings, without the empty ones.
-const MAX_TITLE_ROWS: usize = 20;
+pub(crate) const MAX_TITLE_ROWS: usize = 20;
 
 /// The contents of a file, without its title, its empty rows and its empty columns.
 #[derive(Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use textwrap::core::display_width;
 use wattle_node_api::SqlCell;
 
 use crate::output::shown;
+use crate::site::sheet::cell::{excerpt, is_formula};
 
 /// A cell that is wider than this does not widen the other cells of its column.
 const MAX_PADDING: usize = 60;
@@ -79,6 +80,20 @@ pub(super) fn csv(results: &[StatementResult]) -> String {
         .map(one)
         .collect::<Vec<_>>()
         .join("\n")
+}
+
+/// The warning for CSV with a text that a spreadsheet would run.
+pub(super) fn formula_warning(results: &[StatementResult]) -> Option<String> {
+    let cells = results.iter().flat_map(|result| result.rows.iter().flatten());
+    let texts =
+        cells.filter_map(|cell| if let SqlCell::Text(text) = cell { Some(text) } else { None });
+    let headings = results.iter().flat_map(|result| &result.columns);
+    let formula = headings.chain(texts).find(|text| is_formula(text))?;
+    Some(format!(
+        "warning: a spreadsheet would run text such as `{}` as a formula; for a file that is safe to open, use: \
+         wattle store export APP/STORE FILE --table NAME",
+        excerpt(formula)
+    ))
 }
 
 pub(super) fn json(results: &[StatementResult]) -> Value {

@@ -3,7 +3,7 @@
 //! The node writes and reads the content of the file. Its last line is the digest of that content.
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, Write as _};
+use std::io::{self, Seek as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::{Deserializer, Value, json};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
-use wattle_contracts::record::App;
+use wattle_contracts::record::{App, ProviderSpec};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep,
 };
@@ -20,9 +20,10 @@ use wattle_node_api::{
 use super::assign::assign_restored;
 use super::bytes;
 use super::office_copy::marked;
-use super::progress::Progress;
+use super::progress::TransferProgress;
+use super::upload::{Upload, parts};
 use crate::data_access::StoreArgs;
-use crate::output::print_outcome;
+use crate::output::{counted, print_outcome, spinner};
 use crate::site::declared_app;
 
 /// The first bytes of a backup.
@@ -30,9 +31,6 @@ const MAGIC: &[u8] = b"{\"wattle-store-backup\":";
 
 /// The size of the last line: a line break, `sha256:`, 64 digits, and a line break.
 const TRAILER_BYTES: usize = 73;
-
-/// The size of one part of an upload, in bytes.
-const PART_BYTES: u64 = 2 << 20;
 
 #[derive(Args)]
 pub(crate) struct Backup {
@@ -77,19 +75,21 @@ impl Backup {
                 "{path} exists, and is not the backup of a store: choose another name"
             );
         }
-        let folder =
-            self.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+        let folder = folder_of(&self.file);
         let mut draft = NamedTempFile::new_in(folder).with_context(failed)?;
         let unit = unit(declared_app(&self.at.node.client()?, store).await?.as_ref(), store);
-        let (mut size, mut entries, mut progress) = (0, 0, Progress::new());
+        let mut size = 0;
+        let mut entries = 0;
+        // It begins with the data, after any note about the source.
+        let mut progress = None;
         let mut on_line = |line| {
             match line {
                 DataLine::Value(Base64Bytes(part)) => {
                     draft.write_all(&part).with_context(failed)?;
                     size += part.len() as u64;
-                    if size > PART_BYTES {
-                        progress.tell(|| format!("{} received", bytes(size)));
-                    }
+                    progress
+                        .get_or_insert_with(|| TransferProgress::new("received", None))
+                        .add(part.len());
                 }
                 DataLine::Entries(count) => entries = count,
                 _ => {}
@@ -97,7 +97,7 @@ impl Backup {
             Ok(true)
         };
         let received = self.at.ask(store, (BACKUP_STORE_QUESTION, &()), &mut on_line).await;
-        progress.end();
+        drop(progress);
         let copy = received.context("no backup was written")?;
 
         // The office's copy may be older than the last backup, and the site may be lost.
@@ -109,8 +109,7 @@ impl Backup {
         );
 
         let keep = || -> io::Result<()> {
-            let digest = Digest::of_parts(parts(draft.as_file(), size)?)?;
-            draft.write_all(format!("\n{digest}\n").as_bytes())?;
+            seal(draft.as_file())?;
             draft.as_file().sync_all()?;
             draft.persist(&self.file)?;
             File::open(folder)?.sync_all()
@@ -153,24 +152,17 @@ impl Restore {
             .step(home, RestoreStep::Begin { size, replace: self.replace, wants_id: true })
             .await?;
 
-        let (mut sent, mut progress) = (0, Progress::new());
-        for part in parts(&file, size).with_context(failed)? {
-            let data = Base64Bytes(part.with_context(failed)?);
-            sent += data.0.len() as u64;
-            let step = self.step(home, RestoreStep::Part { upload, data }).await;
-            step.inspect_err(|_| progress.end()).context("nothing was restored")?;
-            if sent < size {
-                progress.tell(|| format!("{} of {} sent", bytes(sent), bytes(size)));
-            }
-        }
-        progress.end();
+        let sending = Upload { at: &self.at, store, home, id: upload };
+        sending.send(&file, size).await.context("nothing was restored")?;
         // Another command may have restored it meanwhile, and apps may have written to it since.
         ensure!(
             (!must_wait && awaiting.is_none())
                 || (awaiting.is_some() && self.at.awaiting_home(store).await?.is_some()),
             "`{store}` no longer waits for a backup, so nothing was restored; see: wattle store ls"
         );
+        let writing = spinner("writing to the store");
         let (entries, _) = self.step(home, RestoreStep::Finish { upload, digest }).await?;
+        drop(writing);
         // Only now, so that no app writes to the store while it is empty.
         if let Some((node, instance)) = &awaiting {
             let assigned = assign_restored(&self.at.node, instance, *node).await;
@@ -179,13 +171,7 @@ impl Restore {
         if let Some(other) = other_store(&file, store, id.as_deref()) {
             eprintln!("note: the backup is of another store: {other}");
         }
-        let mut subscriptions = app.iter().flat_map(|app| &app.subscriptions);
-        if subscriptions.any(|one| one.inbox.as_ref() == Some(&store.name)) {
-            eprintln!(
-                "note: {store} is an inbox. Its senders send the messages that it lacks again, if they \
-                 still retain them; see: wattle message outbox"
-            );
-        }
+        note_inbox(app.as_ref(), store);
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
         let text = format!("restored {store} from {path}: {}\n", amount(entries, unit, size));
@@ -246,18 +232,22 @@ fn is_newer(one: &Value, other: &Value, of_replica: bool) -> bool {
 
 /// The name of one entry in a backup of `store`.
 fn unit(app: Option<&App>, store: &ComponentId) -> &'static str {
-    match app.and_then(|app| app.providers.get(&store.name)) {
-        Some(spec) if spec.kind.is_sql() => "database",
-        Some(spec) if spec.kind.is_blob_store() => "object",
+    app.and_then(|app| app.providers.get(&store.name)).map_or("key", unit_of)
+}
+
+pub(super) fn unit_of(spec: &ProviderSpec) -> &'static str {
+    match &spec.kind {
+        kind if kind.is_sql() => "database",
+        kind if kind.is_blob_store() => "object",
         _ => "key",
     }
 }
 
 fn amount(entries: u64, unit: &str, size: u64) -> String {
-    format!("{entries} {unit}{} ({})", if entries == 1 { "" } else { "s" }, bytes(size))
+    format!("{} ({})", counted(entries, unit), bytes(size))
 }
 
-fn is_backup(file: &File) -> bool {
+pub(super) fn is_backup(file: &File) -> bool {
     let mut start = [0; MAGIC.len()];
     file.read_exact_at(&mut start, 0).is_ok() && start == MAGIC
 }
@@ -272,13 +262,25 @@ fn verify(file: &File) -> io::Result<Option<(u64, Digest)>> {
     Ok((trailer == format!("\n{digest}\n").as_bytes()).then_some((size, digest)))
 }
 
-/// The first `size` bytes of `file`.
-fn parts(mut file: &File, size: u64) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>> {
-    file.rewind()?;
-    Ok((0..size).step_by(PART_BYTES as usize).map(move |start| {
-        let mut part = vec![0; (size - start).min(PART_BYTES) as usize];
-        file.read_exact(&mut part).map(|()| part)
-    }))
+/// Ends the backup in `file` with its digest.
+pub(super) fn seal(mut file: &File) -> io::Result<()> {
+    let digest = Digest::of_parts(parts(file, file.metadata()?.len())?)?;
+    file.write_all(format!("\n{digest}\n").as_bytes())
+}
+
+pub(super) fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+}
+
+/// Says what follows from replacing the data of `store`, if that is an inbox.
+pub(super) fn note_inbox(app: Option<&App>, store: &ComponentId) {
+    let mut subscriptions = app.iter().flat_map(|app| &app.subscriptions);
+    if subscriptions.any(|one| one.inbox.as_ref() == Some(&store.name)) {
+        eprintln!(
+            "note: {store} is an inbox. Its senders send the messages that it lacks again, if they \
+             still retain them; see: wattle message outbox"
+        );
+    }
 }
 
 #[cfg(test)]

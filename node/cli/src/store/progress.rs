@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
+use indicatif::ProgressBar;
 use wattle_node_local::store_report::StoreSize;
 
 use super::bytes;
+use crate::output::progress_bar;
 use crate::transfers::time_left;
 
 /// Interval between two progress lines, if the output is not a terminal.
@@ -14,6 +16,9 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rate is the average over this many reports, a second or more apart. A resumed move begins with a leap.
 const MAX_SAMPLES: usize = 10;
+
+/// A transfer of at most this many bytes prints no line.
+const QUIET_BYTES: u64 = 2 << 20;
 
 /// Shows progress: in one updating line on a terminal, and otherwise in occasional lines.
 pub(super) struct Progress {
@@ -81,6 +86,29 @@ impl Progress {
     pub(super) fn end(&self) {
         if self.is_terminal && self.told.is_some() {
             eprintln!();
+        }
+    }
+}
+
+/// Shows the bytes of a file that travel to or from a node: as a bar on a terminal, and otherwise in occasional lines.
+pub(super) struct TransferProgress {
+    bar: ProgressBar,
+    lines: Progress,
+}
+
+impl TransferProgress {
+    /// The `verb` is `sent` or `received`.
+    pub(super) fn new(verb: &str, total: Option<u64>) -> Self {
+        Self { bar: progress_bar(verb.to_owned(), total), lines: Progress::new() }
+    }
+
+    pub(super) fn add(&mut self, count: usize) {
+        let Self { bar, lines } = self;
+        bar.inc(count as u64);
+        if !lines.is_terminal && bar.position() > QUIET_BYTES {
+            let total =
+                bar.length().map(|total| format!(" of {}", bytes(total))).unwrap_or_default();
+            lines.tell(|| format!("{}{total} {}", bytes(bar.position()), bar.message()));
         }
     }
 }

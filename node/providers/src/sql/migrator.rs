@@ -10,12 +10,12 @@ use super::script::{ScriptFailure, check_blocks};
 use super::{Databases, Managed, Transaction};
 
 /// The provider is part of the key, since several may share a PostgreSQL database.
-const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS wattle_migrations (provider text NOT NULL, \
+pub(super) const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS wattle_migrations (provider text NOT NULL, \
      number bigint NOT NULL, file text NOT NULL, checksum text NOT NULL, \
      applied_at text NOT NULL DEFAULT CURRENT_TIMESTAMP, PRIMARY KEY (provider, number))";
 const LIST: &str =
     "SELECT number, file, checksum FROM wattle_migrations WHERE provider = $1 ORDER BY number";
-const INSERT: &str =
+pub(super) const INSERT: &str =
     "INSERT INTO wattle_migrations (provider, number, file, checksum) VALUES ($1, $2, $3, $4)";
 
 /// Lifts the server's timeouts, and waits for other nodes. Afterwards, the transaction must see what those have committed.

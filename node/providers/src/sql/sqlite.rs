@@ -38,6 +38,7 @@ use wattle_node_storage::state::StoreGate;
 
 pub(super) use self::check::{check, count_rows, is_database, repair};
 use self::connection::Guarded;
+pub use self::copy::open as open_file;
 pub(super) use self::copy::{SqlSnapshot, check_sql_copy, checkpoint};
 pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
@@ -45,9 +46,10 @@ pub(super) use self::read_only::ReadOnlyFile;
 use self::reading::ReadTransaction;
 use self::replica::Lead;
 pub(super) use self::replica::SqliteReplica;
+pub use self::transfer::{drop_outbox, record_migrations, recorded_migrations};
 use crate::error::BackendError;
 use crate::sql::files::{CHECKSUMS, FILE};
-use crate::sql::{Databases, DatabasesSnapshot, Transaction, snapshot};
+use crate::sql::{Databases, DatabasesSnapshot, FileImport, RowCounts, Transaction, snapshot};
 
 /// Maximum number of databases of a provider. A component creates one by opening it.
 const MAX_DATABASES: usize = 100;
@@ -187,6 +189,28 @@ impl Databases for SqliteDatabases {
             connection
                 .finish_mut(move |connection| transfer::import(connection, &from, &provider))
                 .await
+        })
+    }
+
+    fn import_file<'a>(
+        &'a self,
+        database: &'a str,
+        import: FileImport,
+    ) -> BoxFuture<'a, Result<RowCounts, SqlError>> {
+        Box::pin(async move {
+            let access = self.pool(database)?.enter()?;
+            // Apps keep writing while the file is checked.
+            let file = import.file.clone();
+            let provider = import.provider.to_string();
+            let source = access
+                .reader()
+                .await?
+                .finish(move |_| transfer::open_source(&file, &provider))
+                .await?;
+
+            let work =
+                move |connection: &mut Guarded| transfer::import_file(connection, &source, &import);
+            access.writer().await?.finish_mut(work).await
         })
     }
 

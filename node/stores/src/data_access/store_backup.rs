@@ -4,6 +4,7 @@
 
 mod dump;
 pub(super) mod format;
+mod import;
 mod load;
 mod uploads;
 
@@ -178,7 +179,7 @@ impl DataAccess {
                     uploads.append(&store.id, upload, data.0).await.map(|()| None)
                 }
                 RestoreStep::Finish { upload, digest } => {
-                    let (file, replace) = uploads.finish(&store.id, upload, digest).await?;
+                    let (file, replace) = uploads.finish(&store.id, upload, digest)?;
                     let entries = load::load(&store, &uploads, file, replace).await?;
                     if let Some(instance) = instance {
                         let event = StoreEventKind::Restored { at: timestamp::now() };

@@ -28,9 +28,7 @@ pub(in crate::site) fn read(field: &str) -> String {
 /// The field that stands for `text`. A spreadsheet does not run it as a formula.
 pub(super) fn write(text: &str) -> String {
     let text = text.trim();
-    let is_number = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.'));
-    let is_negative = text.strip_prefix('-').is_some_and(is_number);
-    let needs_mark = (text.starts_with(FORMULA_STARTS) && !is_negative) || is_marked_as_text(text);
+    let needs_mark = is_formula(text) || is_marked_as_text(text);
     let text = if needs_mark { format!("'{text}") } else { text.to_owned() };
 
     // A spreadsheet may expect any of these separators.
@@ -39,6 +37,13 @@ pub(super) fn write(text: &str) -> String {
     } else {
         text
     }
+}
+
+/// Whether a spreadsheet may run `text` as a formula.
+pub(crate) fn is_formula(text: &str) -> bool {
+    let text = text.trim_start();
+    let is_number = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.'));
+    text.starts_with(FORMULA_STARTS) && !text.strip_prefix('-').is_some_and(is_number)
 }
 
 /// Whether an apostrophe keeps a spreadsheet from taking the rest of `text` for a formula or a number.
@@ -67,7 +72,7 @@ pub(in crate::site) fn with_decimal_point(text: &str) -> Option<String> {
 }
 
 /// The reason why `text` can't be what the author of the file meant, if there is one.
-pub(in crate::site) fn damage(text: &str) -> Option<&'static str> {
+pub(crate) fn damage(text: &str) -> Option<&'static str> {
     if text.contains('\n') {
         Some("has a line break; is a double quote not closed?")
     } else if is_error_value(text) {
@@ -98,7 +103,7 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// The start of a cell, for a message.
-pub(in crate::site) fn excerpt(text: &str) -> String {
+pub(crate) fn excerpt(text: &str) -> String {
     let start: String = text.chars().take(MAX_EXCERPT_CHARS).collect();
     let more = if start.len() < text.len() { "…" } else { "" };
     format!("{}{more}", shown(&start))

@@ -130,7 +130,7 @@ fn explain(error: rusqlite::Error) -> anyhow::Error {
 }
 
 /// Opens a copy, which has no checksums beside it.
-pub(super) fn open(file: &Path) -> Result<Connection> {
+pub fn open(file: &Path) -> Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags)?;
     super::functions::install(&connection)?;

@@ -60,21 +60,34 @@ pub struct DataOrigin {
 /// An entry of a store.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Record {
-    /// Its bytes are the value. `expires_at` is in milliseconds since the Unix epoch.
+pub enum Record {
+    /// Its bytes are the value.
     Key {
+        /// The name of its bucket.
         bucket: String,
+        /// The key.
         key: String,
+        /// Its expiry, in milliseconds since the Unix epoch.
         expires_at: Option<u64>,
     },
     /// Its bytes are an SQLite file.
     Database(String),
     /// It has no bytes.
     Container(String),
+    /// Its bytes are the content.
     Object {
+        /// The name of its container.
         container: String,
+        /// The name of the object.
         name: String,
     },
+}
+
+/// The records of the backup in the first `size` bytes of `file`, each with its bytes.
+pub fn read_backup(file: File, size: u64) -> Result<BoxStream<'static, Result<(Record, Section)>>> {
+    let mut backup = Section::of(file)?.range(0, size)?;
+    backup.head()?;
+    Ok(backup.records())
 }
 
 /// Sends a backup to the operator.

@@ -12,14 +12,10 @@ use wattle_contracts::provider::{
     SqlRequest, SqlStatement, SqlValue,
 };
 use wattle_node_local::timestamp;
-use wattle_node_providers::sql::Databases;
+use wattle_node_providers::sql::{APP_TABLES, Databases};
 
 use super::format::{Record, Section};
 use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
-
-/// The tables of an app. Those of Wattle have rows as soon as it is deployed.
-const TABLES: &str = "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual') \
-                      AND name NOT GLOB 'sqlite_*' AND name NOT GLOB 'wattle_*'";
 
 /// Restores `backup`, and returns the number of keys, databases or objects that it has written.
 pub(super) async fn load(
@@ -99,11 +95,11 @@ pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Re
     Ok(())
 }
 
-async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool> {
+pub(super) async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool> {
     let query = |text: String| {
         all.run(database, SqlStatement { text, parameters: Vec::new(), returns_rows: true })
     };
-    let SqlReply::Rows(tables) = query(TABLES.into()).await? else {
+    let SqlReply::Rows(tables) = query(APP_TABLES.into()).await? else {
         bail!("the tables of `{database}` can't be listed")
     };
     for table in tables.rows.into_iter().flatten() {

@@ -1,8 +1,8 @@
-//! The files that this node is receiving for restores, and the folder for temporary files.
+//! The files that this node is receiving for restores and imports, and the folder for temporary files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use ring::digest::{Context as Hasher, SHA256};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
@@ -29,7 +30,7 @@ const MAX_UPLOADS: usize = 8;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const UNKNOWN: &str =
-    "the node no longer has the upload, so nothing was restored: run the command again";
+    "the node no longer has the upload, so the store was not changed: run the command again";
 
 /// The uploads in progress, by their ids.
 pub struct Uploads {
@@ -40,10 +41,17 @@ pub struct Uploads {
 
 struct Upload {
     store: ComponentId,
-    file: Arc<File>,
+    file: Arc<UploadedFile>,
     missing_bytes: u64,
-    replace: bool,
     expires: Instant,
+}
+
+/// The bytes of an upload. Dropping it deletes them.
+pub(super) struct UploadedFile {
+    folder: TempDir,
+    /// The hash of the bytes so far.
+    hasher: Mutex<Hasher>,
+    replace: bool,
 }
 
 impl Uploads {
@@ -69,8 +77,10 @@ impl Uploads {
         replace: bool,
     ) -> Result<u64> {
         // The data is on the disk twice until the restore ends.
-        self.reserve.check(size.saturating_mul(2)).context("there is no room for the backup")?;
-        let file = Arc::new(tempfile::tempfile_in(self.scratch()?.path())?);
+        self.reserve.check(size.saturating_mul(2)).context("there is no room for the file")?;
+        let hasher = Mutex::new(Hasher::new(&SHA256));
+        let file = Arc::new(UploadedFile { folder: self.scratch()?, hasher, replace });
+        File::create(file.path())?;
         let (id, expires) = (SmallRng::from_os_rng().random(), Instant::now() + IDLE_TIMEOUT);
         let mut all = self.lock();
         // This one takes the place of an interrupted attempt.
@@ -79,10 +89,7 @@ impl Uploads {
             all.len() < MAX_UPLOADS,
             "the node is receiving {MAX_UPLOADS} backups already: try again later"
         );
-        all.insert(
-            id,
-            Upload { store: store.clone(), file, missing_bytes: size, replace, expires },
-        );
+        all.insert(id, Upload { store: store.clone(), file, missing_bytes: size, expires });
         tokio::spawn(Arc::clone(self).expire(id));
         Ok(id)
     }
@@ -97,28 +104,35 @@ impl Uploads {
             upload.expires = Instant::now() + IDLE_TIMEOUT;
             Arc::clone(&upload.file)
         };
-        spawn_blocking(move || (&*file).write_all(&data)).await?.context("can't store the backup")
+        spawn_blocking(move || file.append(&data)).await?.context("can't store the file")
     }
 
     /// Returns the file if it has this `digest`, and whether it may replace data.
-    pub(super) async fn finish(
+    pub(super) fn finish(
         &self,
         store: &ComponentId,
         id: u64,
         digest: Digest,
     ) -> Result<(Section, bool)> {
+        let file = self.take(store, id, digest)?;
+        Ok((Section::of(File::open(file.path())?)?, file.replace))
+    }
+
+    /// Ends an upload, and returns its file if that has this `digest`.
+    pub(super) fn take(
+        &self,
+        store: &ComponentId,
+        id: u64,
+        digest: Digest,
+    ) -> Result<Arc<UploadedFile>> {
         let upload =
             self.lock().remove(&id).filter(|upload| upload.store == *store).context(UNKNOWN)?;
-        let backup = Section::of(upload.file.try_clone()?)?;
-        let mut rest = backup.clone();
-        let found = spawn_blocking(move || {
-            Digest::of_parts(std::iter::from_fn(|| rest.next_part().transpose()))
-        });
+        let found = upload.file.hasher().clone().finish();
         ensure!(
-            found.await?? == digest,
-            "the backup has changed on its way to the node, so nothing was restored"
+            found.as_ref() == digest.as_bytes(),
+            "the file has changed on its way to the node, so the store was not changed"
         );
-        Ok((backup, upload.replace))
+        Ok(upload.file)
     }
 
     async fn expire(self: Arc<Self>, id: u64) {
@@ -134,5 +148,27 @@ impl Uploads {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Upload>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl UploadedFile {
+    pub(super) fn path(&self) -> PathBuf {
+        self.folder.path().join("upload")
+    }
+
+    /// Blocks.
+    fn append(&self, data: &[u8]) -> io::Result<()> {
+        let mut hasher = self.hasher();
+        hasher.update(data);
+        let written = File::options()
+            .append(true)
+            .open(self.path())
+            .and_then(|mut file| file.write_all(data));
+        // The hash no longer vouches for a file with a failed write.
+        written.inspect_err(|_| _ = fs::remove_file(self.path()))
+    }
+
+    fn hasher(&self) -> MutexGuard<'_, Hasher> {
+        self.hasher.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

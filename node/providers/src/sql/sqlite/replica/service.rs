@@ -14,7 +14,7 @@ use super::lead::{Lead, not_leading};
 use crate::error::BackendError;
 use crate::replication::{Deposed, Pending};
 use crate::sql::sqlite::SqliteDatabases;
-use crate::sql::{Databases, DatabasesSnapshot, Transaction};
+use crate::sql::{Databases, DatabasesSnapshot, FileImport, RowCounts, Transaction};
 
 pub(super) struct LeaderDatabases {
     local: SqliteDatabases,
@@ -136,6 +136,14 @@ impl Databases for LeaderDatabases {
         provider: &'a ComponentId,
     ) -> BoxFuture<'a, Result<(), SqlError>> {
         Box::pin(self.alone(self.local.import(database, from, provider)))
+    }
+
+    fn import_file<'a>(
+        &'a self,
+        database: &'a str,
+        import: FileImport,
+    ) -> BoxFuture<'a, Result<RowCounts, SqlError>> {
+        Box::pin(self.alone(self.local.import_file(database, import)))
     }
 
     fn names(&self) -> Option<Vec<String>> {

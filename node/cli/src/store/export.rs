@@ -1,0 +1,182 @@
+//! `wattle store export`: the backup of a store, converted for other programs.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufWriter, Read};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use futures::TryStreamExt as _;
+use futures::stream::BoxStream;
+use rusqlite::Connection;
+use serde_json::{Value, json};
+use wattle_contracts::id::ComponentId;
+use wattle_node_providers::sql::{APP_TABLES, drop_outbox};
+use wattle_node_stores::data_access::{BackupRecord, read_backup};
+
+use super::backup::{Backup, folder_of};
+use super::bytes;
+use super::formats::{ContentArgs, Format, Scratch, csv, dump, entries_of, sqlite_file};
+use crate::data_access::{StoreArgs, spec_of};
+use crate::output::{counted, print_outcome, spinner};
+use crate::site::declared_app;
+
+#[derive(Args)]
+pub(crate) struct Export {
+    /// The store, named by its provider.
+    #[arg(value_name = "APP/STORE")]
+    store: ComponentId,
+    /// The file to write. Its ending chooses the format: .sqlite, .sql, .csv or .backup.
+    file: PathBuf,
+    #[command(flatten)]
+    content: ContentArgs,
+    /// Replace an existing file, once the new one is complete.
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    at: StoreArgs,
+}
+
+impl Export {
+    pub(super) async fn run(self) -> Result<()> {
+        let store = &self.store;
+        let path = self.file.display();
+        let app = declared_app(&self.at.node.client()?, store).await?;
+        let spec = spec_of(app.as_ref(), store)?;
+        let usual = if spec.kind.is_sql() { Format::Sqlite } else { Format::Backup };
+        let format = self.content.stated_format(&self.file).unwrap_or(usual);
+        self.content.check(format, store, spec)?;
+        self.check_file()?;
+
+        let scratch = Scratch::new_in(folder_of(&self.file))?;
+        let backup =
+            Backup { store: store.clone(), file: scratch.file("backup"), at: self.at.clone() };
+        let (mut outcome, _) = backup.write().await?;
+
+        let draft = scratch.file("export");
+        let (details, amount) = if format == Format::Backup {
+            fs::rename(&backup.file, &draft)?;
+            entries_of(&outcome, spec)
+        } else {
+            let size =
+                outcome.get("bytes").and_then(Value::as_u64).context("the backup has no size")?;
+            let records = read_backup(File::open(&backup.file)?, size)?;
+            // Its space is free as soon as it has been read.
+            fs::remove_file(&backup.file)?;
+            let (count, unit) = if spec.kind.is_sql() {
+                let database = self.extract(records, &scratch.file("database")).await?;
+                self.convert(&database, format, &draft).context("nothing was exported")?
+            } else {
+                (csv::keys::write(records, self.content.raw, &draft).await?, "key")
+            };
+            (json!({ format!("{unit}s"): count }), counted(count, unit))
+        };
+        let size = self.keep(&draft).with_context(|| format!("can't write {path}"))?;
+
+        // The backup's outcome also says whether the data is that of the office's copy.
+        if let Some(fields) = outcome.as_object_mut() {
+            fields.remove("entries");
+            fields.insert("file".into(), json!(path.to_string()));
+            fields.insert("bytes".into(), json!(size));
+            fields.insert("exported".into(), details);
+        }
+        let text = format!("exported {store} to {path}: {amount} ({})\n", bytes(size));
+        print_outcome(self.at.node.json, &outcome, &text)
+    }
+
+    fn check_file(&self) -> Result<()> {
+        let path = self.file.display();
+        ensure!(
+            self.file != Path::new("-"),
+            "an export needs a file; to print rows, use: wattle store sql --csv"
+        );
+        if let Ok(other) = self.file.symlink_metadata() {
+            ensure!(other.is_file(), "{path} is not a regular file: choose another name");
+            ensure!(
+                self.replace || other.len() == 0,
+                "{path} exists: choose another name, or add --replace"
+            );
+        }
+        for suffix in ["-wal", "-journal"] {
+            ensure!(
+                !sqlite_file::beside(&self.file, suffix).exists(),
+                "SQLite would apply {path}{suffix} to the new file: close the program that uses it, or choose another name"
+            );
+        }
+        Ok(())
+    }
+
+    /// Copies the chosen database out of a backup's `records` to the file `to`, and opens it.
+    async fn extract(
+        &self,
+        mut records: BoxStream<'static, Result<(BackupRecord, impl Read)>>,
+        to: &Path,
+    ) -> Result<Connection> {
+        let store = &self.store;
+        let wanted = self.content.database();
+        let mut others = Vec::new();
+        while let Some((record, mut content)) = records.try_next().await? {
+            match record {
+                BackupRecord::Database(name) if name == wanted => {
+                    _ = io::copy(&mut content, &mut File::create(to)?)?
+                }
+                BackupRecord::Database(name) => others.push(name),
+                _ => {}
+            }
+        }
+
+        let others = others.join(", ");
+        if !to.exists() {
+            ensure!(!others.is_empty(), "`{store}` has no database yet");
+            bail!("`{store}` has no database `{wanted}`; choose one with --database: {others}");
+        }
+        if !others.is_empty() && self.content.table.is_none() {
+            eprintln!(
+                "note: this is the database `{wanted}`; export the others with --database: {others}"
+            );
+        }
+        sqlite_file::open(to)
+    }
+
+    /// Writes `database` to the file `to`. Returns the number of its rows or tables, and that noun.
+    fn convert(
+        &self,
+        database: &Connection,
+        format: Format,
+        to: &Path,
+    ) -> Result<(u64, &'static str)> {
+        let spinner = spinner("writing the file");
+        if let Some(table) = &self.content.table {
+            return Ok((csv::write(database, table, self.content.raw, to)?, "row"));
+        }
+
+        let undelivered = drop_outbox(database)?;
+        if undelivered > 0 {
+            let messages = counted(undelivered, "message");
+            spinner.suspend(|| {
+                eprintln!(
+                    "note: the outbox with {messages} is left out; wattle store backup includes it"
+                )
+            });
+        }
+        if format == Format::Sql {
+            dump::write(database, &mut BufWriter::new(File::create(to)?))?;
+        } else {
+            sqlite_file::write(database, to)?;
+        }
+        Ok((sqlite_file::texts(database, APP_TABLES)?.len() as u64, "table"))
+    }
+
+    /// Gives the complete `draft` its name, durably, and returns its size.
+    fn keep(&self, draft: &Path) -> Result<u64> {
+        let file = File::open(draft)?;
+        // A stick's file system has no permissions.
+        _ = file.set_permissions(Permissions::from_mode(0o600));
+        file.sync_all()?;
+        self.check_file()?;
+        fs::rename(draft, &self.file)?;
+        File::open(folder_of(&self.file))?.sync_all()?;
+        Ok(file.metadata()?.len())
+    }
+}

@@ -1,0 +1,292 @@
+//! `wattle store import`.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use rusqlite::Connection;
+use serde_json::{Value, json};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::{Migration, ProviderSpec};
+use wattle_node_api::{
+    DataLine, IMPORT_STORE_QUESTION, ImportRequest, ImportStep, ImportedRows, SQL_QUESTION,
+    SqlCell, SqlQuery,
+};
+use wattle_node_providers::sql::{APP_TABLES, drop_outbox, record_migrations, recorded_migrations};
+
+use super::backup::{Restore, note_inbox};
+use super::bytes;
+use super::formats::csv::{self, Column, DecimalMark, Style};
+use super::formats::{ContentArgs, Format, Scratch, dump, entries_of, sqlite_file};
+use super::upload::Upload;
+use crate::data_access::{StoreArgs, spec_of};
+use crate::output::{counted, print_outcome, spinner};
+use crate::site::declared_app;
+
+/// Timeout of the query for a table's columns.
+const QUERY_TIMEOUT_MILLIS: u64 = 30_000;
+
+/// The values of `--at-migration` for a database that has none, unless a migration has the number 0.
+const NO_MIGRATION: [&str; 2] = ["none", "0"];
+
+#[derive(Args)]
+pub(crate) struct Import {
+    /// The store, named by its provider.
+    #[arg(value_name = "APP/STORE")]
+    store: ComponentId,
+    /// An SQLite file, an SQL dump, CSV, or the backup of a store.
+    file: PathBuf,
+    #[command(flatten)]
+    content: ContentArgs,
+    /// Delete the data that the file lacks: that of the database, or with --table the other rows.
+    #[arg(long)]
+    replace: bool,
+    /// The last of the app's migrations that the database has already, by number or name, or `none`. Later ones then run.
+    #[arg(long, value_name = "N")]
+    at_migration: Option<String>,
+    /// The decimal mark in CSV, if its numbers don't show it.
+    #[arg(long, value_name = "MARK")]
+    decimal: Option<DecimalMark>,
+    #[command(flatten)]
+    at: StoreArgs,
+}
+
+impl Import {
+    pub(super) async fn run(self) -> Result<()> {
+        let store = &self.store;
+        let format = self.content.format_of(&self.file).with_context(|| self.refusal())?;
+        let app = declared_app(&self.at.node.client()?, store).await?;
+        let spec = spec_of(app.as_ref(), store)?;
+        self.content.check(format, store, spec)?;
+        let is_database = matches!(format, Format::Sqlite | Format::Sql);
+        ensure!(
+            is_database || self.at_migration.is_none(),
+            "--at-migration is only for SQLite files and dumps"
+        );
+        ensure!(format == Format::Csv || self.decimal.is_none(), "--decimal is only for CSV");
+
+        let scratch = Scratch::new_in(&std::env::temp_dir())?;
+        let converted = scratch.file("import");
+        let (details, amount) = match (format, &self.content.table) {
+            (Format::Backup, _) => self.restore(&self.file, spec).await?,
+            (Format::Csv, Some(table)) => self.import_rows(table, spec, &converted).await?,
+            (Format::Csv, None) => {
+                let keys = csv::keys::read(
+                    &self.file,
+                    self.style(),
+                    store,
+                    spec.kind.contract(),
+                    &converted,
+                );
+                self.check_rows(keys)?;
+                self.restore(&converted, spec).await?
+            }
+            (Format::Sqlite | Format::Sql, _) => {
+                let tables = self
+                    .convert_database(format, spec, &converted)
+                    .with_context(|| self.refusal())?;
+                self.send(&converted).await?;
+                note_inbox(app.as_ref(), store);
+                let size = converted.metadata()?.len();
+                (
+                    json!({ "tables": tables, "bytes": size }),
+                    format!("{} ({})", counted(tables, "table"), bytes(size)),
+                )
+            }
+        };
+
+        let path = self.file.display();
+        let outcome = json!({ "store": store, "file": path.to_string(), "imported": details });
+        print_outcome(
+            self.at.node.json,
+            &outcome,
+            &format!("imported {path} into {store}: {amount}\n"),
+        )
+    }
+
+    /// Restores a backup, and returns the amount as JSON and as text.
+    async fn restore(&self, backup: &Path, spec: &ProviderSpec) -> Result<(Value, String)> {
+        let restore = Restore {
+            file: backup.to_owned(),
+            store: self.store.clone(),
+            replace: self.replace,
+            at: self.at.clone(),
+        };
+        let (outcome, _) = restore.fill(false).await?;
+        Ok(entries_of(&outcome, spec))
+    }
+
+    /// Imports CSV by way of the file `converted`, and returns the effect as JSON and as text.
+    async fn import_rows(
+        &self,
+        table: &str,
+        spec: &ProviderSpec,
+        converted: &Path,
+    ) -> Result<(Value, String)> {
+        let name = table.to_ascii_lowercase();
+        ensure!(
+            !name.starts_with("wattle_") && !name.starts_with("sqlite_"),
+            "the name `{table}` is reserved for Wattle and SQLite: choose another table"
+        );
+        let columns = self.columns_of(table).await?;
+        ensure!(
+            !columns.is_empty() || self.migrations(spec).is_empty(),
+            "`{}` has no table `{table}`: correct the name, or create the table in a migration",
+            self.store
+        );
+        self.check_rows(csv::read(&self.file, self.style(), table, &columns, converted))?;
+
+        let Some(DataLine::Imported(rows)) = self.send(converted).await? else {
+            bail!("the node has not reported the imported rows")
+        };
+        let ImportedRows { added, changed, deleted, unchanged } = rows;
+        let added = counted(added, "row");
+        Ok((
+            json!(rows),
+            format!("{added} added, {changed} changed, {deleted} deleted, {unchanged} unchanged"),
+        ))
+    }
+
+    /// Checks the outcome of reading CSV. A failed nightly export must not empty the table.
+    fn check_rows(&self, rows: Result<u64>) -> Result<()> {
+        let rows = rows.with_context(|| self.refusal())?;
+        ensure!(
+            rows > 0 || !self.replace,
+            "{}: it has no rows, so --replace would delete everything",
+            self.refusal()
+        );
+        Ok(())
+    }
+
+    async fn columns_of(&self, table: &str) -> Result<Vec<Column>> {
+        let query = SqlQuery {
+            database: self.content.database().to_owned(),
+            script: Column::query(table),
+            timeout_millis: QUERY_TIMEOUT_MILLIS,
+        };
+        let mut columns = Vec::new();
+        let mut collect = |line| {
+            let DataLine::Rows(rows) = line else { return Ok(true) };
+            for row in rows {
+                if let [SqlCell::Text(name), SqlCell::Text(declared), required] = row.as_slice() {
+                    columns.push(Column::new(name, declared, *required == SqlCell::Integer(1)));
+                }
+            }
+            Ok(true)
+        };
+        self.at.ask(&self.store, (SQL_QUESTION, &query), &mut collect).await?;
+        Ok(columns)
+    }
+
+    /// Writes the database as the store is to have it to the file `to`, and returns its number of tables.
+    fn convert_database(&self, format: Format, spec: &ProviderSpec, to: &Path) -> Result<u64> {
+        if format == Format::Sql {
+            dump::read(&self.file, to)?;
+        } else {
+            let _spinner = spinner("reading the file");
+            sqlite_file::read(&self.file, to)?;
+        }
+
+        let database = sqlite_file::open(to)?;
+        let wanted = self.migrations(spec);
+        self.declare_migrations(&database, &wanted)?;
+        let is_behind = recorded_migrations(&database)?.len() < wanted.len();
+        sqlite_file::adapt(&database, is_behind)?;
+        let undelivered = drop_outbox(&database)?;
+        if undelivered > 0 {
+            eprintln!(
+                "note: the file's outbox with {} is left out",
+                counted(undelivered, "message")
+            );
+        }
+        Ok(sqlite_file::texts(&database, APP_TABLES)?.len() as u64)
+    }
+
+    /// Makes sure that `database` says which of the `wanted` migrations it has. They would otherwise all run on it.
+    fn declare_migrations(&self, database: &Connection, wanted: &[Migration]) -> Result<()> {
+        let Some(last) = wanted.last() else {
+            ensure!(
+                self.at_migration.as_deref().is_none_or(|named| NO_MIGRATION.contains(&named)),
+                "`{}` has no migrations for this database: deploy them first, or remove --at-migration",
+                self.store
+            );
+            return Ok(());
+        };
+        let advice = format!(
+            "name the last migration that it has with --at-migration: {} for {}, an earlier one, or `none`",
+            last.number, last.path
+        );
+
+        let Some(named) = self.at_migration.as_deref() else {
+            let recorded = recorded_migrations(database)?;
+            ensure!(
+                !recorded.is_empty(),
+                "`{}` has migrations, and the file records none: {advice}",
+                self.store
+            );
+            if let Err(conflict) = Migration::pending(&recorded, wanted) {
+                bail!(
+                    "it has other migrations than the app ({conflict}); if its schema is right, {advice}"
+                );
+            }
+            return Ok(());
+        };
+        let is_named = |it: &Migration| {
+            named.parse::<i64>() == Ok(it.number)
+                || it.path == named
+                || it.path.split('/').any(|part| part == named)
+        };
+        let count = match wanted.iter().position(is_named) {
+            Some(place) => place + 1,
+            None if NO_MIGRATION.contains(&named) => 0,
+            None => bail!("the app has no migration `{named}`: {advice}"),
+        };
+        Ok(record_migrations(database, wanted.split_at(count).0)?)
+    }
+
+    fn migrations(&self, spec: &ProviderSpec) -> Vec<Migration> {
+        let all = spec.migrations.as_ref();
+        all.and_then(|all| all.by_database().remove(self.content.database())).unwrap_or_default()
+    }
+
+    /// Has the node import the SQLite file `path`, and returns its report.
+    async fn send(&self, path: &Path) -> Result<Option<DataLine>> {
+        let file = File::open(path)?;
+        let size = file.metadata()?.len();
+        let Some(DataLine::Upload(id)) = self.step(ImportStep::Begin { size }).await? else {
+            bail!("the node has not accepted the upload")
+        };
+        let upload = Upload { at: &self.at, store: &self.store, home: None, id };
+        let digest = upload.send(&file, size).await.context("nothing was imported")?;
+
+        let _spinner = spinner("writing to the store");
+        self.step(ImportStep::Finish { upload: id, digest }).await
+    }
+
+    /// Executes `step`, and returns the last line of its response.
+    async fn step(&self, step: ImportStep) -> Result<Option<DataLine>> {
+        let request = ImportRequest {
+            database: self.content.database().to_owned(),
+            table: self.content.table.clone(),
+            replace: self.replace,
+            is_raw: self.content.raw,
+            step,
+        };
+        let mut last = None;
+        let mut keep = |line| {
+            last = Some(line);
+            Ok(true)
+        };
+        self.at.ask(&self.store, (IMPORT_STORE_QUESTION, &request), &mut keep).await?;
+        Ok(last)
+    }
+
+    fn style(&self) -> Style {
+        Style { is_raw: self.content.raw, mark: self.decimal }
+    }
+
+    fn refusal(&self) -> String {
+        format!("nothing was imported from {}", self.file.display())
+    }
+}

@@ -1,0 +1,218 @@
+//! Files of other programs come into stores, and go out again.
+
+use std::fs;
+
+use rusqlite::Connection;
+use wattle_tests::command::Answer;
+use wattle_tests::node::meet;
+use wattle_tests::wait::PATIENCE;
+use wattle_tests::{TestMesh, TestNode, Up};
+
+const MANIFEST: &str = r#"app = "shop"
+[provider.books]
+contract = "wattle:sql"
+migrations = "sql"
+replicas = 2
+[provider.plain]
+contract = "wattle:sql"
+on = { name = "b" }
+[provider.carts]
+contract = "wasi:keyvalue"
+"#;
+
+const GOODS: &str =
+    "CREATE TABLE goods (sku text PRIMARY KEY, name text NOT NULL, price real CHECK (price > 0));";
+
+/// It has an orphan, a string in double quotes, a view that searches, and gaps in its rowids.
+const LEGACY: &str = r#"
+    CREATE VIRTUAL TABLE search USING fts5(name, content = goods);
+    CREATE VIRTUAL TABLE shelves USING rtree(id, x0, x1);
+    CREATE TABLE sales (id integer PRIMARY KEY AUTOINCREMENT, sku REFERENCES goods, twice AS (id * 2));
+    CREATE TABLE renamed (note);
+    CREATE TRIGGER rename AFTER UPDATE OF name ON goods BEGIN INSERT INTO renamed VALUES ("name; changed"); END;
+    CREATE VIEW teas AS SELECT highlight(search, 0, "<", ">") AS found FROM search WHERE search MATCH 'tea';
+    INSERT INTO goods (rowid, sku, name, price) VALUES (5, '007', 'green tea', 2.5), (9, '008', '=1+1', 1);
+    INSERT INTO search (search) VALUES ('rebuild');
+    INSERT INTO shelves VALUES (3, 1, 2);
+    INSERT INTO sales VALUES (4, 'gone');"#;
+
+const PROBE: &str = "SELECT found, shelves.id, twice FROM teas, shelves, sales WHERE x0 < 2";
+
+struct Shop {
+    nodes: [TestNode; 2],
+    mesh: TestMesh,
+}
+
+impl Shop {
+    async fn open() -> Self {
+        let mesh = TestMesh::new().await;
+        let nodes = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
+        meet(&[&nodes[0], &nodes[1]], PATIENCE).await;
+        let folder = mesh.folder().join("sql");
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join("001_goods.sql"), GOODS).unwrap();
+        fs::write(folder.join("002_tax.sql"), "ALTER TABLE goods ADD tax DEFAULT 19;").unwrap();
+        mesh.publisher().sign_beside(&folder).await;
+        nodes[0].apply(&mesh.write("app.toml", MANIFEST)).await.ok();
+        Self { nodes, mesh }
+    }
+
+    /// Runs `wattle store` with these words, of which the third is a file.
+    async fn store(&self, words: &str) -> Answer {
+        let mut words: Vec<&str> = ["store"].into_iter().chain(words.split(' ')).collect();
+        let file = self.mesh.folder().join(words[3]);
+        words[3] = file.to_str().unwrap();
+        self.nodes[0].verb(words).await
+    }
+
+    async fn says(&self, words: &str, expected: &str) {
+        let said = self.store(words).await.ok();
+        assert!(said.contains(expected), "{words}: {said}");
+    }
+
+    async fn refuses(&self, words: &str, cause: &str) {
+        let why = self.store(words).await.refused();
+        assert!(why.contains(cause), "{words}: {why}");
+    }
+
+    /// The rows of the result, separated by spaces.
+    async fn sql(&self, store: &str, text: &str) -> String {
+        let csv = self.nodes[0].verb(["sql", store, "--csv", text]).await.ok();
+        csv.lines().skip(1).collect::<Vec<_>>().join(" ")
+    }
+
+    fn read(&self, file: &str) -> Vec<u8> {
+        fs::read(self.mesh.folder().join(file)).unwrap()
+    }
+
+    /// Creates the legacy database. Its commits stay in its log while it is open.
+    fn legacy(&self, file: &str, pragma: &str) -> Connection {
+        let database = Connection::open(self.mesh.folder().join(file)).unwrap();
+        let settings =
+            format!("PRAGMA {pragma}; PRAGMA journal_mode = WAL; PRAGMA foreign_keys = OFF;");
+        database.execute_batch(&[&settings, GOODS, LEGACY].concat()).unwrap();
+        database
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_unchanged() {
+    let shop = Shop::open().await;
+    databases_of_any_layout(&shop).await;
+    migrations_travel_and_the_outbox_stays(&shop).await;
+    price_lists(&shop).await;
+    keys(&shop).await;
+}
+
+async fn databases_of_any_layout(shop: &Shop) {
+    for (name, pragma) in [
+        ("usual", "page_size = 4096"),
+        ("small", "page_size = 1024"),
+        ("wide", "encoding = 'UTF-16'"),
+    ] {
+        let _open = shop.legacy(name, pragma);
+        let files = || ["", "-wal"].map(|suffix| shop.read(&format!("{name}{suffix}")));
+        let before = files();
+        let answer = shop.store(&format!("import shop/plain {name} --replace")).await;
+        assert!(answer.stderr.contains("`sales` has 1 row whose foreign key"), "{}", answer.stderr);
+        answer.ok();
+        assert!(files() == before);
+        assert_eq!(shop.sql("shop/plain", PROBE).await, "green <tea>,3,8");
+    }
+
+    shop.refuses("import shop/plain usual", "add --replace").await;
+    let whole = shop.read("usual");
+    for missing in [100, 4096] {
+        shop.mesh.write("cut", &whole[..whole.len() - missing]);
+        shop.refuses("import shop/plain cut --replace", "truncated").await;
+    }
+
+    shop.store("import shop/plain usual --database other").await.ok();
+    shop.store("export shop/plain out.sql").await.ok();
+    shop.refuses("export shop/plain out.sql", "exists").await;
+    shop.store("import shop/plain out.sql --replace").await.ok();
+    assert_eq!(shop.sql("shop/plain", PROBE).await, "green <tea>,3,8");
+    shop.says("export shop/plain other.csv --database other --table goods", "2 rows").await;
+}
+
+async fn migrations_travel_and_the_outbox_stays(shop: &Shop) {
+    let outbox = "CREATE TABLE wattle_outbox (position integer PRIMARY KEY AUTOINCREMENT, body); \
+        INSERT INTO wattle_outbox VALUES (1, 'waits'), (2, 'sent'); DELETE FROM wattle_outbox WHERE position = 2";
+    shop.sql("shop/books", outbox).await;
+    shop.refuses("import shop/books usual", "--at-migration: 2 for 002_tax.sql").await;
+    shop.refuses("import shop/books usual --at-migration 3", "no migration `3`").await;
+    shop.refuses("import shop/books usual --at-migration 1", "nothing was imported").await;
+    Connection::open(shop.mesh.folder().join("usual"))
+        .unwrap()
+        .execute_batch("UPDATE sales SET sku = '007'")
+        .unwrap();
+    shop.store("import shop/books usual --at-migration 1").await.ok();
+    assert_eq!(shop.sql("shop/books", "SELECT tax FROM goods").await, "19 19");
+
+    shop.store("export shop/books out.sqlite").await.ok();
+    let exported = Connection::open(shop.mesh.folder().join("out.sqlite")).unwrap();
+    assert!(!exported.table_exists(None, "wattle_outbox").unwrap());
+    shop.store("import shop/books out.sqlite --replace").await.ok();
+    assert_eq!(shop.sql("shop/books", PROBE).await, "green <tea>,3,8");
+    let send = "INSERT INTO wattle_outbox (body) VALUES ('new'); SELECT * FROM wattle_outbox";
+    assert_eq!(shop.sql("shop/books", send).await, "1,waits 3,new");
+}
+
+async fn price_lists(shop: &Shop) {
+    const IMPORT: &str = "import shop/books list.csv --table goods";
+    const PRICES: &str = "SELECT sku, price FROM goods ORDER BY sku";
+    let replace = format!("{IMPORT} --replace");
+
+    shop.store("export shop/books list.csv --table goods").await.ok();
+    assert!(shop.read("list.csv").ends_with(b"\"'008\",\"'=1+1\",1.0,19\n"));
+    shop.says(&replace, "0 rows added, 0 changed, 0 deleted, 2 unchanged").await;
+    let raw = shop.nodes[0].verb(["sql", "shop/books", "--csv", "SELECT name FROM goods"]).await;
+    assert!(raw.stdout.ends_with("\n=1+1\n") && raw.stderr.contains("formula"), "{}", raw.stderr);
+
+    for (file, cause) in [
+        ("sku,price\n007,3\n008,-1\n", "line 3: CHECK constraint failed"),
+        ("sku,price\n007,3\n007,4\n", "line 3: line 2 has the same"),
+        ("sku,name\n7,tea\n", "leading zeros"),
+        ("sku,price\n008,3\n", "a row of `sales` would refer to a missing row"),
+        ("sku,price\n", "no rows"),
+    ] {
+        shop.mesh.write("list.csv", file);
+        shop.refuses(&replace, cause).await;
+    }
+    assert_eq!(shop.sql("shop/books", PRICES).await, "007,2.5 008,1.0");
+
+    shop.mesh.write(
+        "list.csv",
+        b"Preise;;\r\nSKU;Name;Price\r\n007;green tea;2,75\r\n009;K\xe4se;1.200,00\r\n",
+    );
+    shop.says(IMPORT, "1 row added, 1 changed, 0 deleted").await;
+    shop.says(&replace, "0 changed, 1 deleted, 2 unchanged").await;
+    assert_eq!(shop.sql("shop/books", PRICES).await, "007,2.75 009,1200.0");
+    assert_eq!(shop.sql("shop/books", "SELECT * FROM renamed").await, "");
+
+    shop.refuses("import shop/books list.csv --table new", "in a migration").await;
+    shop.says("import shop/plain list.csv --table new", "2 rows added").await;
+    shop.refuses("import shop/plain list.csv --table new", "no primary or unique key").await;
+    assert_eq!(
+        shop.sql("shop/plain", "SELECT * FROM new WHERE price > 3").await,
+        "009,Käse,1200.0"
+    );
+
+    shop.mesh.write("list.csv", "sku,name\n007,black tea\n");
+    shop.says(IMPORT, "1 changed").await;
+    assert_eq!(shop.sql("shop/books", "SELECT * FROM renamed").await, "name; changed");
+}
+
+async fn keys(shop: &Shop) {
+    shop.mesh.write("keys.csv", "key,value\nanna,=tea\n007,\\x00ff\n");
+    shop.says("import shop/carts keys.csv", "2 keys").await;
+    for file in ["carts.backup", "carts.csv"] {
+        shop.says(&format!("export shop/carts {file}"), "2 keys").await;
+        shop.refuses(&format!("import shop/carts {file}"), "add --replace").await;
+        shop.says(&format!("import shop/carts {file} --replace"), "2 keys").await;
+    }
+    shop.store("export shop/carts raw.csv --raw").await.ok();
+    let expected = "bucket,key,value,expires_at\n\"default\",\"007\",\\x00ff,\n\"default\",\"anna\",\"=tea\",\n";
+    assert_eq!(String::from_utf8(shop.read("raw.csv")).unwrap(), expected);
+    shop.refuses("import shop/carts usual", "must be a backup or CSV").await;
+}
