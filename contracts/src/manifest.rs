@@ -6,6 +6,7 @@
 mod backend;
 mod bridge;
 mod exactly_once;
+mod followers;
 mod grant;
 mod messaging;
 mod migrations;
@@ -135,6 +136,8 @@ pub struct ManifestProvider {
     pub replication: Option<Box<crate::record::Replication>>,
     /// Whether bundles carry a read-only copy of an embedded store from an offline site to its office.
     pub office_copy: bool,
+    /// The history and the read-only copies of an embedded store.
+    pub followers: Option<Box<crate::record::FollowerSpec>>,
 }
 
 impl ManifestProvider {
@@ -151,6 +154,7 @@ impl ManifestProvider {
             outbox: None,
             replication: None,
             office_copy: false,
+            followers: None,
         }
     }
 }

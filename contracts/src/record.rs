@@ -13,6 +13,7 @@ mod causal_context;
 mod clock_correction;
 mod config;
 mod drain_report;
+mod followers;
 mod from_node;
 mod grant;
 mod home_claims;
@@ -67,6 +68,7 @@ pub use causal_context::CausalContext;
 pub use clock_correction::ClockCorrection;
 pub use config::{ConfigKey, ConfigRecord};
 pub use drain_report::DrainReport;
+pub use followers::{FollowerSpec, HistorySpec};
 pub use from_node::FromNode;
 pub use grant::{
     AccessRequest, Denial, Grant, GrantError, ResolvesToLocalHost, Rule, SocketProtocol,

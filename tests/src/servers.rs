@@ -2,6 +2,7 @@
 //!
 //! The submodules have the command lines of servers that several tests use.
 
+pub mod garage;
 pub mod mosquitto;
 pub mod nats;
 pub mod nginx;

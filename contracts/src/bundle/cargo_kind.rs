@@ -27,6 +27,8 @@ impl CargoKind {
     pub const AUDIT: Self = Self(7);
     /// Lines that components have logged.
     pub const LOGS: Self = Self(8);
+    /// The changes of a store for its history or its read-only copies.
+    pub const SEGMENTS: Self = Self(9);
 
     /// The name in JSON, and the words for one item and for several.
     const fn words(self) -> (&'static str, &'static str, &'static str) {
@@ -40,6 +42,7 @@ impl CargoKind {
             Self::STORE_COPY => ("store-copies", "store copy", "store copies"),
             Self::AUDIT => ("audit", "audit entry", "audit entries"),
             Self::LOGS => ("logs", "log line", "log lines"),
+            Self::SEGMENTS => ("segments", "store segment", "store segments"),
             _ => ("unknown", "item of a later release", "items of a later release"),
         }
     }

@@ -65,6 +65,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
         raw.http.iter().map(|route| names.route(route)).collect::<Result<_, _>>()?;
     route::check_reachable(at, &raw.http, &http)?;
     let subscriptions = messaging::subscriptions(&names, &raw)?;
+    super::followers::check(&names, &raw)?;
     super::exactly_once::check(&names, &raw, &links, &subscriptions)?;
     let bridges = bridge::bridges(&names, &raw, &subscriptions)?;
     let timers = timer::timers(&names, &raw)?;
@@ -223,6 +224,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     let migrations =
         raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
     let replication = super::replication::parse(at, raw, &kind)?;
+    let followers = super::followers::parse(at, raw, &kind)?;
     let outbox = raw.outbox.as_ref().map(|name| parsed(at, name)).transpose()?;
     if let Some(copy) = raw.office_copy.as_ref().filter(|_| !kind.is_stateful()) {
         let why = "only embedded key-value, SQL and blob stores have `office_copy`";
@@ -243,6 +245,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
         outbox,
         replication,
         office_copy: raw.office_copy.as_ref().is_some_and(|copy| *copy.get_ref()),
+        followers,
     })
 }
 

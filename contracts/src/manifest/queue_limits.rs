@@ -17,7 +17,7 @@ const UNTIL_HANDLED: &str = "until-handled";
 const NONE: &str = "none";
 
 /// The longest `keep` or `retain` that is a time.
-const MAX_KEEP: Duration = Duration::from_secs(3660 * 24 * 3600);
+pub(super) const MAX_KEEP: Duration = Duration::from_secs(3660 * 24 * 3600);
 
 pub(super) fn parse(
     at: Text<'_>,

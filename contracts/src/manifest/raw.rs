@@ -184,6 +184,30 @@ pub(super) struct RawProvider {
     pub(super) tiebreaker: Option<Spanned<RawSelector>>,
     /// Whether bundles bring a copy of an offline site's store to its office.
     pub(super) office_copy: Option<Spanned<bool>>,
+    /// Keeps the earlier states of an embedded store, for `--at`.
+    pub(super) history: Option<RawHistory>,
+    /// Gives other nodes a read-only copy of an embedded SQL store.
+    pub(super) copies: Option<RawCopies>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawHistory {
+    /// The time for which a state stays restorable. Default: 30d.
+    pub(super) keep: Option<Text>,
+    /// The labels of the nodes that keep the history.
+    #[schemars(schema_with = "schema::selector")]
+    pub(super) on: Spanned<RawSelector>,
+    /// An external blob provider of this app, in which those nodes keep it instead of on their disks.
+    pub(super) to: Option<Text>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawCopies {
+    /// The labels of the nodes that read their own copy.
+    #[schemars(schema_with = "schema::selector")]
+    pub(super) on: Spanned<RawSelector>,
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -149,6 +149,9 @@ pub struct ProviderSpec {
     /// Whether bundles carry a read-only copy of an embedded store from an offline site to its office. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::in_text")]
     pub office_copy: bool,
+    /// The history and the read-only copies of an embedded store. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub followers: Option<Box<super::FollowerSpec>>,
 }
 
 impl ProviderSpec {
@@ -165,6 +168,7 @@ impl ProviderSpec {
             outbox: None,
             replication: None,
             office_copy: false,
+            followers: None,
         }
     }
 }

@@ -94,9 +94,11 @@ impl ProviderSpec {
         })
     }
 
-    /// Whether the office keeps a copy of the store: on a tiebreaker, or from bundles.
+    /// Whether the office keeps a copy of the store: on a tiebreaker, from bundles, or in the history of a site.
     pub fn keeps_office_copy(&self) -> bool {
-        self.office_copy || self.replication.as_ref().is_some_and(|it| it.tiebreaker.is_some())
+        self.office_copy
+            || (self.per.is_some() && self.history().is_some())
+            || self.replication.as_ref().is_some_and(|it| it.tiebreaker.is_some())
     }
 
     /// The mode of replication, if this declares a replicated store.

@@ -17,6 +17,7 @@ pub mod gossip;
 pub mod inventory;
 pub mod mux;
 pub mod patch;
+pub mod segment;
 pub mod signed_statement;
 #[path = "../target.rs"]
 pub mod target;
@@ -37,6 +38,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "inventory", holds: inventory::holds, seeds: inventory::seeds },
     Target { name: "mux", holds: mux::holds, seeds: mux::seeds },
     Target { name: "patch", holds: patch::holds, seeds: patch::seeds },
+    Target { name: "segment", holds: segment::holds, seeds: segment::seeds },
 ];
 
 /// The key of a member.

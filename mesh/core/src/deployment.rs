@@ -329,6 +329,14 @@ impl<'a> Deployment<'a> {
         }
         all
     }
+
+    /// Whether callers on `node` read their own copy of one of `targets`, and so need no other node.
+    pub fn reads_copy(&self, targets: &[&ComponentId], node: &ObservedNode<'_>) -> bool {
+        let mut parts = targets.iter().filter_map(|target| self.part(target));
+        parts.any(
+            |part| matches!(part.spec, PartSpec::Provider(spec) if spec.is_copied_to(node.labels)),
+        )
+    }
 }
 
 fn lay_out<'a>(

@@ -215,6 +215,7 @@ pub(crate) mod tests {
             outbox: None,
             replication: None,
             office_copy: false,
+            followers: None,
         };
         app.providers.insert("carts".parse().unwrap(), carts);
         app.http.push(HttpRoute {

@@ -21,6 +21,7 @@ pub mod deployment;
 pub mod desired_state;
 pub mod drain;
 pub mod fault_tolerance;
+pub mod following;
 pub mod gossip;
 pub mod grants;
 pub mod health;

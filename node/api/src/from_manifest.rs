@@ -66,6 +66,7 @@ pub fn app(
                 outbox: declared.outbox.clone(),
                 replication: declared.replication.clone(),
                 office_copy: declared.office_copy,
+                followers: declared.followers.clone(),
             },
         )
     });

@@ -112,6 +112,7 @@ mod tests {
             outbox: None,
             replication: None,
             office_copy: false,
+            followers: None,
         };
         app.providers.insert(store.name.clone(), spec);
         let key = RecordKey::App(app.name.clone());

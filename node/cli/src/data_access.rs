@@ -27,6 +27,8 @@ use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app, fetch_roster};
+use crate::store::history::FoundFollowers;
+use crate::store::moment::Moment;
 use crate::store::office_copy::{self, FoundCopies};
 use crate::store::replicas::serving_replica;
 use crate::store::{closed_namesake, find_store};
@@ -47,6 +49,9 @@ pub(crate) struct StoreArgs {
     pub(crate) site: SiteArgs,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
+    /// The time whose state is read from the store's history, instead of the store.
+    #[arg(skip)]
+    pub(crate) moment: Option<Moment>,
 }
 
 impl StoreArgs {
@@ -69,6 +74,10 @@ impl StoreArgs {
         question: (&str, &impl Serialize),
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
     ) -> Result<Option<OfficeCopy>> {
+        if let Some(moment) = self.moment {
+            return self.ask_history(moment, store, question, on_line).await.map(|()| None);
+        }
+
         let until = Instant::now() + HANDOVER_TIMEOUT;
         loop {
             match self.ask_once(home, store, question, on_line).await {
@@ -94,6 +103,55 @@ impl StoreArgs {
             None => self.locate(&client, store, spec_of(app.as_ref(), store)?, &nodes).await?.0,
         };
         Ok((Asker::new(&self.node, &nodes)?, node))
+    }
+
+    /// Sends a question to a node that has the state of `store` at `moment`. The store may have been removed since.
+    async fn ask_history(
+        &self,
+        moment: Moment,
+        store: &ComponentId,
+        (question, arguments): (&str, &impl Serialize),
+        on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
+    ) -> Result<()> {
+        let client = self.node.client()?;
+        let app = declared_app(&client, store).await?;
+        let spec = app.as_ref().and_then(|app| app.providers.get(&store.name));
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let asker = Asker::new(&self.node, &nodes)?;
+        let site = match (self.site.named(), spec) {
+            // A site that is closed or lost has no nodes.
+            (Some(named), Some(spec)) if spec.per.as_ref() == Some(&named.label) => Some(named),
+            (_, Some(spec)) => {
+                self.site.instance(store, &Target::Provider(spec), &nodes)?.map(|it| it.site)
+            }
+            (named, None) => named,
+        };
+
+        let site = site.map(Into::into);
+        let found = FoundFollowers::at(&asker, &nodes, (store, spec), site.clone(), moment).await?;
+        let (node, state) = found
+            .state_of(site.as_ref(), &nodes)
+            .with_context(|| format!("`{store}` can't be read at {moment}"))?;
+        if state.taken_ms != moment.0 {
+            eprintln!(
+                "wattle: using the snapshot of {}, the last before that time",
+                Moment(state.taken_ms)
+            );
+        }
+
+        let mut lines =
+            Box::pin(asker.ask::<DataLine, _>(node, &state.name, question, arguments).await?);
+        loop {
+            let wants_more =
+                match lines.try_next().await?.context("the node's response was interrupted")? {
+                    DataLine::Done => false,
+                    DataLine::Failed(why) => bail!(why),
+                    line => on_line(line)?,
+                };
+            if !wants_more {
+                return Ok(());
+            }
+        }
     }
 
     /// The node that is to become the home of `store`, if that waits for a backup in a rebuilt site.
@@ -141,7 +199,7 @@ impl StoreArgs {
         };
         if set.iter().flat_map(|set| &set.members).any(|one| one.reachable && is_at_site(one.node))
         {
-            found.copies.retain(|(_, copy)| !copy.is_replica);
+            found.copies.retain(|(_, copy)| copy.is_carried());
         }
         match (found.newest()?, found.failure) {
             (None, Some(error)) if spec.office_copy => Err(error.into()),

@@ -18,16 +18,27 @@ use wattle_node_api::{
 
 use crate::data_access::{StoreArgs, read_input};
 use crate::output::{print, print_json, print_outcome, shown};
+use crate::store::moment::MomentArg;
 use crate::store::office_copy::marked;
 
 #[derive(Subcommand)]
 pub(super) enum KvVerb {
     /// Print the value of a key; exit with status 1 if there is none.
-    Get(KvKey),
+    Get {
+        #[command(flatten)]
+        at: KvKey,
+        #[command(flatten)]
+        past: MomentArg,
+    },
     /// Set the value of a key.
     Put(KvPut),
     /// List the keys of a bucket.
-    Ls(KvLs),
+    Ls {
+        #[command(flatten)]
+        verb: KvLs,
+        #[command(flatten)]
+        past: MomentArg,
+    },
     /// Delete a key; exit with status 1 if there is none.
     Rm(KvKey),
 }
@@ -82,7 +93,10 @@ pub(super) struct KvLs {
 impl KvVerb {
     pub(super) async fn run(self) -> Result<()> {
         match self {
-            Self::Get(at) => at.get().await,
+            Self::Get { mut at, past } => {
+                at.bucket.store.moment = past.moment;
+                at.get().await
+            }
             Self::Put(KvPut { at, value, file, ttl }) => {
                 let value = match value {
                     Some(value) => value.into_vec(),
@@ -98,7 +112,10 @@ impl KvVerb {
                 };
                 at.change(action, "set").await
             }
-            Self::Ls(verb) => verb.run().await,
+            Self::Ls { mut verb, past } => {
+                verb.bucket.store.moment = past.moment;
+                verb.run().await
+            }
             Self::Rm(at) => at.change(KeyValueAction::Rm(at.key.clone()), "deleted").await,
         }
     }

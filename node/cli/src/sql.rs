@@ -16,6 +16,7 @@ use self::results::StatementResult;
 use crate::data_access::{StoreArgs, read_input};
 use crate::output::{print, print_json};
 use crate::site::flag;
+use crate::store::moment::MomentArg;
 use crate::store::office_copy::marked;
 use crate::units::{MILLISECONDS, whole};
 
@@ -50,11 +51,14 @@ pub(super) struct Sql {
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = whole::<u64>(MILLISECONDS))]
     timeout: u64,
     #[command(flatten)]
+    past: MomentArg,
+    #[command(flatten)]
     store: StoreArgs,
 }
 
 impl Sql {
-    pub(super) async fn run(self) -> Result<()> {
+    pub(super) async fn run(mut self) -> Result<()> {
+        self.store.moment = self.past.moment;
         let script = match self.statements.filter(|text| text != "-") {
             Some(text) => text,
             None => {

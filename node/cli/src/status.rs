@@ -29,6 +29,7 @@ use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::recovery::Emergencies;
 use super::site::{SiteArgs, SiteLabel};
+use super::store::history::{self, FollowerRow};
 use super::{NodeArgs, apps, logs, transfers, versions};
 
 /// The number of log lines that are shown for a failing app.
@@ -73,6 +74,9 @@ struct AppStatus {
     /// Its files and stores that are on their way between nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     transfers: Vec<TransferInfo>,
+    /// The histories and the read-only copies of its stores.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    followers: Vec<FollowerRow>,
     /// The last lines of its log, if something fails.
     log: Vec<String>,
 }
@@ -118,6 +122,8 @@ impl Status {
             replicated(&client, &app, self.site.named()),
             transfers::transfers(&client, Some(name), named.as_ref())
         );
+        let (followers, history) =
+            history::for_status(&asker, &nodes, &app, named.map(Into::into)).await?;
         let mut status = AppStatus {
             version,
             declared_at,
@@ -126,6 +132,7 @@ impl Status {
             urls,
             stores: stores?,
             transfers,
+            followers,
             log: Vec::new(),
         };
         let rows = match &site {
@@ -134,6 +141,7 @@ impl Status {
             None => SiteRows::Folded,
         };
         let mut text = text(&status, &nodes.nodes, &names, rows, timestamp::now().0);
+        text.push_str(&section("history and copies", history));
         text.push_str(&refusals(&nodes));
         text.push_str(&link_warnings(&nodes));
         if !nodes.offline_sites.is_empty() {
@@ -357,6 +365,7 @@ mod tests {
             urls,
             stores: Vec::new(),
             transfers: Vec::new(),
+            followers: Vec::new(),
             log,
         };
         let text = text(&status, &nodes, &Names::default(), SiteRows::Folded, 0)

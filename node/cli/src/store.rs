@@ -10,9 +10,11 @@ mod copy;
 mod export;
 #[cfg(feature = "sqlite")]
 mod formats;
+pub(crate) mod history;
 #[cfg(feature = "sqlite")]
 mod import;
 mod ls;
+pub(crate) mod moment;
 mod mv;
 pub(crate) mod office_copy;
 mod progress;
@@ -69,7 +71,12 @@ pub(super) enum StoreVerb {
     /// Write the data of one store to a file, while apps use it.
     ///
     /// The backup of an embedded store is a snapshot. The keys of an external store are read one by one.
-    Backup(backup::Backup),
+    Backup {
+        #[command(flatten)]
+        verb: backup::Backup,
+        #[command(flatten)]
+        past: moment::MomentArg,
+    },
     /// Fill a store from the backup of a store, which may have had another name or mesh.
     ///
     /// The file is verified before anything is changed. Apps keep running, and see the data as it arrives.
@@ -86,7 +93,17 @@ pub(super) enum StoreVerb {
     /// Apps keep running. In CSV, an apostrophe marks each text that a spreadsheet would take for a formula or a number, and
     /// `wattle store import` removes it.
     #[cfg(feature = "sqlite")]
-    Export(export::Export),
+    Export {
+        #[command(flatten)]
+        verb: export::Export,
+        #[command(flatten)]
+        past: moment::MomentArg,
+    },
+    /// Show the times to which a store can be restored, and the age of its read-only copies.
+    ///
+    /// They come from `history` and `copies` in the manifest. To read an earlier state, add --at to `store sql`,
+    /// `store kv get` or `store backup`.
+    History(history::History),
     /// Delete the data of a store that no app declares any more.
     Rm(rm::Rm),
     /// Read all stored data on all nodes, and compare it with its checksums and with the other replicas.
@@ -112,12 +129,19 @@ impl StoreVerb {
             Self::TakeOver(verb) => verb.run().await,
             Self::Conflicts(verb) => verb.run().await,
             Self::Copy(verb) => verb.run().await,
-            Self::Backup(verb) => verb.run().await,
+            Self::Backup { mut verb, past } => {
+                verb.at.moment = past.moment;
+                verb.run().await
+            }
             Self::Restore(verb) => verb.run().await,
             #[cfg(feature = "sqlite")]
             Self::Import(verb) => verb.run().await,
             #[cfg(feature = "sqlite")]
-            Self::Export(verb) => verb.run().await,
+            Self::Export { mut verb, past } => {
+                verb.at.moment = past.moment;
+                verb.run().await
+            }
+            Self::History(verb) => verb.run().await,
             Self::Rm(verb) => verb.run().await,
             Self::Check(verb) => verb.run().await,
             Self::Repair(verb) => verb.run().await,

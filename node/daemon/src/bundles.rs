@@ -18,6 +18,7 @@ mod messages;
 mod pack;
 mod protocol;
 mod secrets;
+mod segments;
 mod staging;
 mod status;
 mod store_copy;
@@ -48,6 +49,7 @@ pub(crate) use self::logs::{LogCargo, LogCopies};
 pub(crate) use self::messages::MessageCargo;
 pub(crate) use self::pack::STALL_TIMEOUT;
 pub(crate) use self::secrets::SecretCargo;
+pub(crate) use self::segments::SegmentCargo;
 pub(crate) use self::store_copy::StoreCopyCargo;
 
 /// Packs and takes bundles, and supplies this node's share to the neighbour that does.

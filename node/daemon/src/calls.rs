@@ -44,6 +44,7 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_client::HttpClient;
+use wattle_node_stores::followers::Followers;
 
 pub(crate) use self::call_executor::CallExecutor;
 pub(crate) use self::grants::CallAuthorizer;
@@ -70,6 +71,7 @@ pub(crate) struct CallRouter {
     replicas: Arc<Replicas>,
     executor: Arc<CallExecutor>,
     repeats: Arc<Repeats>,
+    followers: Arc<Followers>,
     http_client: HttpClient,
     tracer: Tracer,
     logs: Arc<Logs>,
@@ -92,6 +94,7 @@ impl CallRouter {
         replicas: Arc<Replicas>,
         executor: Arc<CallExecutor>,
         repeats: Arc<Repeats>,
+        followers: Arc<Followers>,
         http_client: HttpClient,
         tracer: Tracer,
         logs: Arc<Logs>,
@@ -107,6 +110,7 @@ impl CallRouter {
             replicas,
             executor,
             repeats,
+            followers,
             http_client,
             tracer,
             logs,

@@ -14,6 +14,7 @@ use wattle_node_base::state::{NodeState, upgrade};
 use wattle_node_storage::state::ArtifactStore;
 use wattle_node_stores::admin::StoreAdmin;
 use wattle_node_stores::each_side::EachSideHost;
+use wattle_node_stores::followers::FollowerHost;
 use wattle_node_stores::replicas::ReplicaHost;
 
 use crate::bundles::Bundles;
@@ -33,6 +34,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) questions: Arc<QuestionService>,
     pub(crate) bundles: Arc<Bundles>,
+    pub(crate) followers: Arc<FollowerHost>,
     pub(crate) each_side: Arc<EachSideHost>,
     pub(crate) replicas: Arc<ReplicaHost>,
     pub(crate) artifacts: ArtifactStore,
@@ -204,6 +206,9 @@ impl InboundDispatcher {
             Protocol::Bundles => Box::pin(self.bundles.serve(caller, payload, body)).await,
             Protocol::EachSide => {
                 Box::pin(self.each_side.serve(caller, &route.target, payload, body)).await
+            }
+            Protocol::Followers => {
+                Box::pin(self.followers.serve(caller, &route.target, &payload)).await
             }
             Protocol::Parcels => self.state.parcels().serve(caller, &payload).map(Reply::new),
             Protocol::Questions => {

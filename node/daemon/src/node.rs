@@ -31,6 +31,7 @@ use wattle_node_storage::state::{
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
 use wattle_node_stores::data_access::{DataAccess, Uploads};
+use wattle_node_stores::followers::{FollowerHost, Followers};
 use wattle_node_stores::office_copies::OfficeCopies;
 use wattle_node_stores::replicas::ReplicaHost;
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
@@ -39,7 +40,7 @@ use crate::apps::{NodeValues, Replicas, ValueSources};
 use crate::artifacts::ArtifactLoader;
 use crate::bundles::{
     AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
-    SecretCargo, StoreCopyCargo,
+    SecretCargo, SegmentCargo, StoreCopyCargo,
 };
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
 use crate::deploy::Deployer;
@@ -207,6 +208,7 @@ impl Node {
             refresher.clone(),
             backends.clone(),
             replica_data,
+            data_dir.root(),
             drain,
         )?;
         let providers = Arc::new(ProviderHost::new(
@@ -243,6 +245,9 @@ impl Node {
             logs.clone(),
             remote_operators,
         ));
+        let uploads = Uploads::new(data_dir.root());
+        let followers =
+            Followers::open(state.clone(), providers.clone(), uploads.clone(), data_dir.root());
         let router = Arc::new(CallRouter::new(
             state.clone(),
             refresher.clone(),
@@ -254,6 +259,7 @@ impl Node {
             replicas.clone(),
             executor.clone(),
             repeats.clone(),
+            followers.clone(),
             http_client,
             tracer.clone(),
             logs.clone(),
@@ -268,10 +274,12 @@ impl Node {
             refresher: refresher.clone(),
             providers: providers.clone(),
             audit: audit.clone(),
-            uploads: Uploads::new(data_dir.root()),
+            uploads,
+            followers,
             copies: OfficeCopies::of(data_dir),
             remote_operators,
         };
+        let followers = FollowerHost::new(data.clone());
         let log_copies = LogCopies(data_dir.bundles().join("logs"));
         let questions = Arc::new(QuestionService::new(
             state.clone(),
@@ -279,6 +287,7 @@ impl Node {
             peers.clone(),
             stores.clone(),
             data.clone(),
+            followers.clone(),
             outbox.clone(),
             running.clone(),
             logs.clone(),
@@ -300,6 +309,12 @@ impl Node {
                 folder: data_dir.bundles(),
             }),
             Arc::new(StoreCopyCargo { state: state.clone(), data, folder: data_dir.bundles() }),
+            Arc::new(SegmentCargo {
+                state: state.clone(),
+                refresher: refresher.clone(),
+                host: followers.clone(),
+                folder: data_dir.bundles(),
+            }),
             Arc::new(AuditCargo::new(state.clone(), audit.clone(), data_dir.clone())),
             log_cargo.clone(),
         ];
@@ -325,6 +340,7 @@ impl Node {
             secrets: secrets.clone(),
             stores: stores.clone(),
             questions: questions.clone(),
+            followers,
             each_side: providers.each_side().clone(),
             replicas: providers.replicas().clone(),
             artifacts,

@@ -19,11 +19,11 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::READ_ONLY_SQL_QUESTION;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
-    ContinueStore, ContinueWith, IMPORT_STORE_QUESTION, KEY_VALUE_QUESTION, LOG_ORDER_QUESTION,
-    LogQuery, MAX_ARGUMENTS, MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION,
-    OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION,
-    RESTORE_STORE_QUESTION, RestoreStep, SHOW_MESSAGE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION,
-    WAITING_QUESTION,
+    ContinueStore, ContinueWith, FOLLOWERS_QUESTION, IMPORT_STORE_QUESTION, KEY_VALUE_QUESTION,
+    LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS, MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION,
+    OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION,
+    PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep, SHOW_MESSAGE_QUESTION, SQL_QUESTION,
+    TAKE_OVER_QUESTION, WAITING_QUESTION,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
@@ -32,6 +32,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_node_stores::admin::StoreAdmin;
 use wattle_node_stores::data_access::DataAccess;
+use wattle_node_stores::followers::FollowerHost;
 
 use crate::apps::call_stats;
 use crate::bundles::LogCopies;
@@ -67,6 +68,7 @@ pub(crate) struct QuestionService {
     peers: Arc<PeerClient>,
     stores: Arc<StoreAdmin>,
     data: DataAccess,
+    followers: Arc<FollowerHost>,
     outbox: OutboxAdmin,
     running: Arc<Running>,
     logs: Arc<Logs>,
@@ -81,12 +83,24 @@ impl QuestionService {
         peers: Arc<PeerClient>,
         stores: Arc<StoreAdmin>,
         data: DataAccess,
+        followers: Arc<FollowerHost>,
         outbox: OutboxAdmin,
         running: Arc<Running>,
         logs: Arc<Logs>,
         log_copies: LogCopies,
     ) -> Self {
-        Self { state, authorizer, peers, stores, data, outbox, running, logs, log_copies }
+        Self {
+            state,
+            authorizer,
+            peers,
+            stores,
+            data,
+            followers,
+            outbox,
+            running,
+            logs,
+            log_copies,
+        }
     }
 
     /// Answers a question about this node with lines of JSON. The caller has checked who asks.
@@ -130,8 +144,9 @@ impl QuestionService {
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
             BACKUP_STORE_QUESTION => self.data.answer_backup(question),
             RESTORE_STORE_QUESTION => self.data.answer_restore(question),
-            OFFICE_COPIES_QUESTION => Ok(self.data.answer_copies(question)),
             IMPORT_STORE_QUESTION => self.data.answer_import(question),
+            OFFICE_COPIES_QUESTION => self.data.answer_copies(question),
+            FOLLOWERS_QUESTION => self.followers.answer(question),
             CONFLICTS_QUESTION => self.data.answer_conflicts(question),
             MIGRATIONS_QUESTION => self.data.answer_migrations(question),
             unknown => {

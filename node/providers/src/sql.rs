@@ -79,6 +79,17 @@ pub fn read_only(file: PathBuf, refusal: String) -> Option<Arc<dyn Databases>> {
     }
 }
 
+/// The databases in the `folder` of an open [`replica`], as they are now. Statements that write fail with `refusal`. Blocks.
+pub fn applied(folder: &Path, refusal: &str) -> anyhow::Result<Arc<dyn Databases>> {
+    #[cfg(feature = "sqlite")]
+    return Ok(Arc::new(sqlite::AppliedDatabases::new(folder, refusal)?));
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = (folder, refusal);
+        anyhow::bail!("this build of Wattle has no SQLite")
+    }
+}
+
 /// The databases of one provider. Dropping a pending future cancels its work.
 pub trait Databases: Send + Sync {
     /// Runs a single statement atomically: after an error, it has had no effect.

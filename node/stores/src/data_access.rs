@@ -3,6 +3,7 @@
 mod conflicts;
 mod keyvalue;
 mod office_copy;
+mod past;
 mod sql;
 mod store_backup;
 
@@ -28,6 +29,7 @@ pub(crate) use self::store_backup::format::{
     Head as BackupHead, Section, VERSION as BACKUP_VERSION,
 };
 use crate::ProviderAccess;
+use crate::followers::Followers;
 use crate::office_copies::OfficeCopies;
 
 /// Maximum wait for a store's declaration, which is below the timeout of a question, and the interval of the checks.
@@ -49,6 +51,8 @@ pub struct DataAccess {
     pub uploads: Arc<Uploads>,
     /// The read-only copies of offline sites' stores.
     pub copies: OfficeCopies,
+    /// The histories and the read-only copies of stores.
+    pub followers: Arc<Followers>,
     /// Whether operators may reach this node other than through its own socket.
     pub remote_operators: bool,
 }

@@ -9,6 +9,7 @@ pub mod asides;
 pub mod backup;
 pub mod data_access;
 pub mod each_side;
+pub mod followers;
 pub mod office_copies;
 mod provider_access;
 mod replica_files;

@@ -232,6 +232,7 @@ impl Generation {
             size: StoreSize { entries, bytes: self.records.size() },
             log: origin.and_then(|it| it.last.map(|(term, index)| (it.epoch.0, term, index))),
             is_replica: false,
+            is_history: false,
             reports,
         }
     }

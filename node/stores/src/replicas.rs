@@ -3,11 +3,13 @@
 
 mod as_copy;
 mod choices;
+mod feed;
 mod gaps;
 mod group;
 mod histories;
 mod holdings;
 mod inbound;
+mod journal;
 mod locate;
 mod mend;
 mod pieces;
@@ -19,6 +21,7 @@ mod transport;
 mod work;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -49,6 +52,7 @@ use self::locate::Locators;
 pub use self::reconcile::run;
 use self::transport::Transport;
 use crate::asides::Asides;
+use crate::followers::{self, News};
 
 /// A replica on this node.
 #[derive(Debug, Clone)]
@@ -87,6 +91,9 @@ pub struct ReplicaHost {
     /// Held while this node's records of histories change.
     recording: tokio::sync::Mutex<()>,
     refusals: Refusals,
+    /// The folder of the replicas' journals.
+    journals: PathBuf,
+    news: News,
 }
 
 #[derive(Default)]
@@ -109,6 +116,7 @@ impl ReplicaHost {
         refresher: Arc<StateRefresher>,
         backends: Arc<Backends>,
         (logs, tables, files): (ReplicaLogs, KeyValueTables, ProviderFiles),
+        data_folder: &Path,
         drain: Duration,
     ) -> Result<Self> {
         let mut groups = Groups::default();
@@ -122,6 +130,8 @@ impl ReplicaHost {
             histories_due: Notify::new(),
             recording: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),
+            journals: data_folder.join(followers::FOLDER).join("journals"),
+            news: News::default(),
             state,
             refresher,
             backends,
@@ -339,6 +349,7 @@ impl ReplicaHost {
     /// Ends the task of a replica that has no data, and deletes its metadata.
     async fn forget(&self, group: &Arc<Group>) -> Result<()> {
         group.end().await;
+        self.journal(group).await.clear().await?;
         self.logs.delete(&group.name.storage).await?;
         let mut groups = self.groups_mut();
         groups.by_storage.retain(|_, other| !Arc::ptr_eq(other, group));

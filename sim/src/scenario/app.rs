@@ -130,6 +130,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
                 outbox: provider.outbox,
                 replication: provider.replication.clone(),
                 office_copy: provider.office_copy,
+                followers: provider.followers.clone(),
             },
         );
     }

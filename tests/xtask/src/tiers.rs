@@ -34,6 +34,7 @@ const ONLY_WITH_ALL: &[(&str, &[&str])] = &[
             "a_real_collector",
             "broker",
             "cross_nats",
+            "garage",
             "grpc::",
             "health_follows_the_server",
             "messages_go_through_a_process",

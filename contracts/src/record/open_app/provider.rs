@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ConfigName, LabelSelector, LocalName, NodeId, NodeValueName, SubjectPattern};
-use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec, QueueLimits, Replication};
+use crate::record::{
+    Backend, FollowerSpec, Migrations, ProviderKind, ProviderSpec, QueueLimits, Replication,
+};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct OpenProvider {
@@ -35,6 +37,8 @@ pub(super) struct OpenProvider {
     replication: Option<Box<Replication>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     office_copy: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    followers: Option<Box<FollowerSpec>>,
 }
 
 impl From<ProviderSpec> for OpenProvider {
@@ -50,6 +54,7 @@ impl From<ProviderSpec> for OpenProvider {
             outbox,
             replication,
             office_copy,
+            followers,
         } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
@@ -81,6 +86,7 @@ impl From<ProviderSpec> for OpenProvider {
             outbox,
             replication,
             office_copy,
+            followers,
         }
     }
 }
@@ -103,6 +109,7 @@ impl From<OpenProvider> for ProviderSpec {
             outbox,
             replication,
             office_copy,
+            followers,
         } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {
@@ -128,6 +135,7 @@ impl From<OpenProvider> for ProviderSpec {
             outbox,
             replication,
             office_copy,
+            followers,
         }
     }
 }

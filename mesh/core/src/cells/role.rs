@@ -131,6 +131,10 @@ impl Workloads {
                 self.add_part(spec.per.as_deref(), &spec.on);
             }
             for (name, spec) in &version.providers {
+                // A node that keeps the history of other sites must reach them.
+                if let Some(history) = spec.history() {
+                    self.add_part(None, &history.on);
+                }
                 // A rollback keeps the replication of the newer version.
                 if let Some(newer) = app.providers.get(name).filter(|it| is_lone_group(it)) {
                     self.add_lone_group(ComponentId::new(app.name.clone(), name.clone()), newer);

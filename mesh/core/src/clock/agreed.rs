@@ -34,6 +34,11 @@ impl AgreedTime {
         Self { reached: lower, start: wall.0.clamp(lower, upper) }
     }
 
+    /// This node's time, unless the other clocks outvote it.
+    pub fn own(self) -> UnixMillis {
+        UnixMillis(self.start)
+    }
+
     /// The time that more than half of the clocks have reached.
     pub fn reached(self) -> UnixMillis {
         UnixMillis(self.reached)

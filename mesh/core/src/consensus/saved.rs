@@ -6,6 +6,7 @@ use wattle_contracts::consensus::{Base, Entry, EntryKind, Lineage};
 
 use super::Timeline;
 use super::work::joined;
+use crate::following::without_stamps;
 
 /// All that a replica has on disk, apart from the data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -164,7 +165,7 @@ impl Saved {
                 _ => parts.clear(),
             }
         }
-        effects
+        without_stamps(effects)
     }
 
     /// Makes the change that `write` describes.

@@ -192,6 +192,14 @@ impl Replica {
         self.data.applied
     }
 
+    /// The index of the last applied entry that has an effect, or that stands for a copy of the data.
+    pub fn last_applied_effect(&self) -> u64 {
+        let last = self.log().after(0).rfind(|entry| {
+            entry.index <= self.data.applied && convert::kind(entry) == EntryKind::Effect
+        });
+        last.map_or(self.meta.last_effect, |entry| entry.index)
+    }
+
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
     pub fn limit_log(&mut self, bytes: usize) {
         self.data.max_log_bytes = bytes.min(MAX_LOG_BYTES);

@@ -134,7 +134,9 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
                         within == if is_inside { 0 } else { able.len() }
                     })
                 };
-                let lost = dependencies.iter().find(|targets| targets.iter().all(is_cut));
+                let lost = dependencies.iter().find(|targets| {
+                    targets.iter().all(is_cut) && !self.deployment.reads_copy(targets, node)
+                });
                 match lost.and_then(|targets| targets.first()) {
                     Some(target) => _ = side.stops.insert((*id).clone(), (*target).clone()),
                     None => _ = side.goes_on.insert((*id).clone()),

@@ -196,6 +196,9 @@ impl<'d, 'a> Assessor<'d, 'a> {
             for (at, node) in &hosts {
                 self.site(Some(*at));
                 for targets in &dependencies {
+                    if self.deployment.reads_copy(targets, node) {
+                        continue;
+                    }
                     let lack = self.lack(id, targets, node);
                     self.site(Some(*at)).findings.extend(lack);
                     let warning = cut_off(self.deployment, (id, node), targets);

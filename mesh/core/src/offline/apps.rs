@@ -101,7 +101,9 @@ impl OfflineSites {
                     _ => continue,
                 };
                 let served = if stays { BTreeSet::new() } else { self.selected_by(on, nodes) };
-                let cut_off = &sites - &served;
+                let copies = app.providers.get(&link.to).and_then(|to| to.copies());
+                let copied = copies.map(|on| self.selected_by(on, nodes)).unwrap_or_default();
+                let cut_off = &(&sites - &served) - &copied;
                 warnings.extend((!cut_off.is_empty()).then(|| {
                     format!(
                         "calls from {} to {} fail offline at {}; give it per = \"cell\", or send \

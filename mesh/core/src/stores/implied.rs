@@ -7,7 +7,8 @@ use wattle_contracts::id::LocalName;
 use wattle_contracts::record::{App, ProviderSpec, Replication, ReplicationMode};
 
 /// Gives [`Replication::IMPLIED`] to each store of `app` that has no `replicas` and is a group: by the version that is
-/// `declared` now, or because it `has_replicas` from an earlier one. An `each-side` store keeps its mode.
+/// `declared` now, or because it `has_replicas` from an earlier one. An `each-side` store keeps its mode. A store with
+/// followers becomes a group, since they follow its log.
 pub fn keep_groups(
     app: &mut App,
     declared: Option<&App>,
@@ -18,7 +19,9 @@ pub fn keep_groups(
         let before = before.filter(|before| before.kind == spec.kind && before.per == spec.per);
         let mode = before.and_then(ProviderSpec::replication_mode);
 
-        if spec.replication.is_none() && (mode.is_some() || has_replicas(name)) {
+        if spec.replication.is_none()
+            && (mode.is_some() || spec.followers.is_some() || has_replicas(name))
+        {
             let mode = mode.unwrap_or(ReplicationMode::Majority);
             spec.replication = Some(Box::new(Replication { mode, ..Replication::IMPLIED }));
         }

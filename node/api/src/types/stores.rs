@@ -94,12 +94,20 @@ pub struct OfficeCopy {
     /// Whether it is the data of a replica, such as a tiebreaker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,
+    /// Whether it is the last state in a history. Its size is not counted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_history: bool,
     /// The reports about its site's closing that had been made when a bundle took it.
     #[serde(default, skip_serializing_if = "ReportDates::is_empty")]
     pub reports: ReportDates,
 }
 
 impl OfficeCopy {
+    /// Whether bundles have brought it, for `office_copy`.
+    pub fn is_carried(&self) -> bool {
+        !self.is_replica && !self.is_history
+    }
+
     /// Its place in the history of its store.
     pub fn age(&self) -> CopyAge {
         CopyAge { log: self.log, taken: UnixMillis(self.taken_ms), is_replica: self.is_replica }

@@ -155,7 +155,8 @@ impl Parcels {
         Ok((Offered::Shelved { id, length, size }, Bytes::new()))
     }
 
-    pub(super) fn packing(&self, node: NodeId) -> Packing {
+    /// The size and compression of messages that suit the line to `node`.
+    pub fn packing(&self, node: NodeId) -> Packing {
         lock(&self.lines).get(&node).copied().unwrap_or(Packing::CAUTIOUS)
     }
 

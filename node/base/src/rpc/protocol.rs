@@ -18,6 +18,8 @@ pub enum Protocol {
     Bundles,
     /// Merges between the replicas of an `each-side` store.
     EachSide,
+    /// The changes of a store, for its history and its read-only copies.
+    Followers,
     /// The slices of a bulk transfer.
     Parcels,
     /// Operators' queries about a node and its data.
@@ -44,11 +46,18 @@ impl Protocol {
         }
 
         let is_from_itself = matches!(source, Source::Component(source) if source == target);
-        let named = [Self::Bundles, Self::EachSide, Self::Parcels, Self::Replicas, Self::Transfers]
-            .into_iter()
-            .chain(is_from_itself.then_some(Self::Stores))
-            .find(|protocol| contract.interface() == Some(protocol.interface()))
-            .filter(|_| contract.version().is_none());
+        let named = [
+            Self::Bundles,
+            Self::EachSide,
+            Self::Followers,
+            Self::Parcels,
+            Self::Replicas,
+            Self::Transfers,
+        ]
+        .into_iter()
+        .chain(is_from_itself.then_some(Self::Stores))
+        .find(|protocol| contract.interface() == Some(protocol.interface()))
+        .filter(|_| contract.version().is_none());
         named.or((*source == Source::Operator).then_some(Self::Questions))
     }
 
@@ -58,7 +67,7 @@ impl Protocol {
             // An operator's call opens no connection where a relay exists.
             Self::Bundles | Self::Questions | Self::Transfers => Source::Operator,
             // Relays pass on a call from a store to itself without knowing the protocol.
-            Self::EachSide | Self::Parcels | Self::Replicas | Self::Stores => {
+            Self::EachSide | Self::Followers | Self::Parcels | Self::Replicas | Self::Stores => {
                 Source::Component(subject.clone())
             }
             Self::Secrets => Source::Secrets,
@@ -97,6 +106,7 @@ impl Protocol {
         match self {
             Self::Bundles => "bundles",
             Self::EachSide => "each-side",
+            Self::Followers => "followers",
             Self::Parcels => "parcels",
             Self::Questions => "questions",
             Self::Replicas => "replicas",
@@ -110,6 +120,7 @@ impl Protocol {
         match self {
             Self::Bundles => "bundle",
             Self::EachSide => "merge",
+            Self::Followers => "follow",
             Self::Parcels => "slice",
             // The sender replaces it with the name of its question.
             Self::Questions => "",
@@ -145,6 +156,7 @@ mod tests {
         for (protocol, released) in [
             (Protocol::Bundles, route(Source::Operator, "wattle:node/bundles", "bundle")),
             (Protocol::EachSide, route(itself(), "wattle:node/each-side", "merge")),
+            (Protocol::Followers, route(itself(), "wattle:node/followers", "follow")),
             (Protocol::Parcels, route(itself(), "wattle:node/parcels", "slice")),
             (Protocol::Questions, route(Source::Operator, wattle_node_api::QUESTIONS, "")),
             (Protocol::Replicas, route(itself(), "wattle:node/replicas", "send")),

@@ -151,6 +151,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 outbox: spec.outbox.clone(),
                 replication: spec.stated_replication(),
                 office_copy: spec.office_copy,
+                followers: spec.followers.clone(),
             },
         )
     });

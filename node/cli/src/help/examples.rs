@@ -196,6 +196,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("store check", &["wattle store check", "wattle store check shop"]),
     ("store repair", &["wattle store repair shop/carts"]),
     ("store take-over", &["wattle store take-over chain/shop --cell north"]),
+    ("store history", &["wattle store history chain/shop --cell north --verify"]),
     ("store conflicts", &["wattle store conflicts chain/prices"]),
     (
         "store import",

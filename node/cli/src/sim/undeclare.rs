@@ -186,6 +186,7 @@ mod tests {
             outbox: None,
             replication: None,
             office_copy: false,
+            followers: None,
         };
         app.providers.insert("db".parse().unwrap(), db);
         app

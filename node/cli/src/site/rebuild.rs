@@ -328,7 +328,7 @@ fn check_searched(
     epoch: Epoch,
 ) -> Result<()> {
     let via = survey.nodes.offline_sites.get(&survey.site.id).map(|site| &site.via);
-    let via = via.filter(|_| store.spec.office_copy);
+    let via = via.filter(|_| store.spec.office_copy || store.spec.history().is_some());
     let own = survey.nodes.nodes.iter().find(|node| node.is_self).map(|node| &node.cell);
     if let Some(via) = via.filter(|via| Some(*via) != own) {
         bail!(
@@ -349,6 +349,7 @@ fn check_searched(
     for site in roster.sites.iter().filter(|site| site.id != survey.site.id && !site.offline) {
         for member in site.members.iter().filter(|member| !is_alive(member)) {
             let may_have_copy = via == Some(&site.id)
+                || store.spec.history().is_some_and(|it| carries(&labels_of(member), &it.on))
                 || tiebreaker.is_some_and(|on| carries(&labels_of(member), on));
             ensure!(
                 !may_have_copy,
@@ -373,7 +374,7 @@ fn source(survey: &Survey, store: &SiteStore) -> (RebuildSource, String) {
     let kept = kept.filter(|_| !is_offline).max_by_key(|copy| copy.log);
 
     match (&store.copy, kept) {
-        (Some((_, copy)), _) if !copy.is_replica && copy.size.entries == 0 => {
+        (Some((_, copy)), _) if copy.is_carried() && copy.size.entries == 0 => {
             (RebuildSource::Empty, "starts EMPTY, as it was in its last bundle".into())
         }
         (Some((node, copy)), _) => {

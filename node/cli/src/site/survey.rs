@@ -153,7 +153,7 @@ impl Survey {
         let copied = StoreSpread {
             is_offline: self.site.offline,
             has_replica: store.copies.iter().any(|copy| copy.is_replica),
-            is_carried: store.spec.office_copy && store.copies.iter().any(|copy| !copy.is_replica),
+            is_carried: store.spec.office_copy && store.copies.iter().any(OfficeCopy::is_carried),
             follows_reports: store.copies.iter().any(is_current),
             ..StoreSpread::default()
         };

@@ -22,6 +22,8 @@ use super::results::StatementResult;
 use crate::data_access::StoreArgs;
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app, fetch_roster};
+use crate::store::history::FoundFollowers;
+use crate::store::moment::Moment;
 use crate::store::office_copy::FoundCopies;
 use crate::store::query_string;
 
@@ -100,8 +102,12 @@ pub(super) async fn run(
     let collector = Collector::new(&asker, query);
     let mut survey =
         Survey { args, store, spec, nodes: &nodes, asker: &asker, instances, collector };
-    survey.ask_sites(&mut sites).await?;
-    survey.ask_copies(&mut sites).await?;
+    if let Some(moment) = args.moment {
+        survey.ask_histories(&mut sites, moment).await?;
+    } else {
+        survey.ask_sites(&mut sites).await?;
+        survey.ask_copies(&mut sites).await?;
+    }
     report::print(sites, &skipped, args.node.json, is_csv)
 }
 
@@ -189,6 +195,27 @@ impl Survey<'_> {
                 }
             }
         }
+    }
+
+    async fn ask_histories(&mut self, sites: &mut [Site], moment: Moment) -> Result<()> {
+        let found =
+            FoundFollowers::at(self.asker, self.nodes, (self.store, Some(self.spec)), None, moment)
+                .await?;
+        for site in sites {
+            let response = match found.state_of(Some(&site.id), self.nodes) {
+                Ok((node, state)) => {
+                    let targets = std::iter::once((node, &state.name)).collect();
+                    self.collector.ask(targets).await?.remove(&node).unwrap_or_default()
+                }
+                Err(error) => Response::Failed(format!("{error:#}")),
+            };
+            site.outcome = match response {
+                Response::Done(results) => Outcome::Answered(results),
+                Response::Failed(why) | Response::Silent(why) => Outcome::Failed(why),
+                Response::NotLeading => Outcome::Due,
+            };
+        }
+        Ok(())
     }
 
     fn serving_node(&self, site: &StoreSite) -> Result<NodeId> {

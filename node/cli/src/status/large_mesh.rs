@@ -164,6 +164,7 @@ fn status(snapshot: &MeshSnapshot<'_>, cell: Option<&str>) -> String {
         urls,
         stores: Vec::new(),
         transfers: Vec::new(),
+        followers: Vec::new(),
         log,
     };
     let rows = site.as_ref().map_or(SiteRows::Folded, SiteRows::One);

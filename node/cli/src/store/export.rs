@@ -35,7 +35,7 @@ pub(crate) struct Export {
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
-    at: StoreArgs,
+    pub(super) at: StoreArgs,
 }
 
 impl Export {

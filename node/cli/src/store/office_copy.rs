@@ -14,9 +14,11 @@ use wattle_node_api::{
 };
 use wattle_node_local::timestamp;
 
+use super::history::keepers;
+use super::is_there;
 use crate::output::shown;
 use crate::questions::Asker;
-use crate::site::listed;
+use crate::site::{declared_app, listed};
 use crate::status::sites::ago;
 
 /// The live nodes of the connected node's cell, which has the copies if it is an office.
@@ -30,7 +32,7 @@ pub(super) fn holders(nodes: &NodesReply) -> impl Iterator<Item = NodeId> {
 pub(super) fn is_of(copy: &OfficeCopy, site: Option<&StoreSite>) -> bool {
     let is_cell =
         |site: &StoreSite| site.label == CellName::LABEL && site.value == copy.cell.as_str();
-    copy.instance.site.as_ref() == site || (!copy.is_replica && site.is_some_and(is_cell))
+    copy.instance.site.as_ref() == site || (copy.is_carried() && site.is_some_and(is_cell))
 }
 
 /// The copies of one store that nodes have reported.
@@ -62,7 +64,12 @@ impl FoundCopies {
         sets: &[&ReplicaSet],
     ) -> Self {
         let members = sets.iter().flat_map(|set| &set.members).filter(|one| one.reachable);
-        let asked: BTreeSet<NodeId> = holders(nodes).chain(members.map(|one| one.node)).collect();
+        let mut asked: BTreeSet<NodeId> =
+            holders(nodes).chain(members.map(|one| one.node)).collect();
+        let app = declared_app(asker.client(), store).await.ok().flatten();
+        let keepers = keepers(app.as_ref().and_then(|app| app.providers.get(&store.name)), nodes);
+        asked.extend(keepers.into_iter().filter(|node| is_there(nodes, *node)));
+
         let answers = asked.into_iter().map(async |node| {
             let lines =
                 asker.ask::<OfficeCopy, _>(node, store, OFFICE_COPIES_QUESTION, &()).await?;
@@ -84,7 +91,7 @@ impl FoundCopies {
         let copies = || self.copies.iter().map(|(_, copy)| copy);
         let instances: BTreeSet<_> = copies().map(|copy| &copy.instance).collect();
         let senders: BTreeSet<_> =
-            copies().filter(|it| !it.is_replica).map(|it| &it.cell).collect();
+            copies().filter(|it| it.is_carried()).map(|it| &it.cell).collect();
         if let Some(instance) = instances.first().filter(|_| instances.len().max(senders.len()) > 1)
         {
             let cells: BTreeSet<&str> = copies().map(|copy| copy.cell.as_str()).collect();

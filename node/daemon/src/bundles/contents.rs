@@ -19,6 +19,7 @@ pub fn frame_as_json(kind: CargoKind, frame: &[u8]) -> Option<Value> {
         CargoKind::MESSAGES => messages(frame),
         CargoKind::EACH_SIDE => super::each_side::describe(frame),
         CargoKind::STORE_COPY => super::store_copy::describe(frame),
+        CargoKind::SEGMENTS => super::segments::describe(frame),
         CargoKind::SECRETS => decoded::<Vec<ResealedKey>>(frame),
         CargoKind::AUDIT => decoded::<super::audit::AuditFrame>(frame),
         CargoKind::LOGS => decoded::<super::logs::LogFrame>(frame),

@@ -68,7 +68,7 @@ pub(super) fn describe(frame: &[u8]) -> Option<Value> {
 }
 
 /// The name of a section: `APP/STORE`, and `LABEL=VALUE` for a store with `per`.
-fn name_of(StoreInstance { store, site }: &StoreInstance) -> String {
+pub(super) fn name_of(StoreInstance { store, site }: &StoreInstance) -> String {
     site.as_ref().map_or_else(|| store.to_string(), |site| format!("{store} {site}"))
 }
 

@@ -8,7 +8,8 @@ use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::MigrationStatus;
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::migrations::{ASK_TIMEOUT, SchemaNeed, contract};
+use wattle_mesh_core::following::Purpose;
+use wattle_mesh_core::migrations::{ASK_TIMEOUT, Schema, SchemaNeed, contract};
 use wattle_mesh_net::Reply;
 use wattle_node_base::state::upgrade;
 use wattle_runtime::CallContext;
@@ -31,12 +32,38 @@ impl NodeHostServices {
     /// Asks the node that serves a provider at this site to apply a schema.
     pub(crate) async fn ask_to_migrate(&self, need: &SchemaNeed) -> MigrationStatus {
         let asked =
-            async { upgrade(&self.router)?.route_migration(&need.provider, need.schema).await };
+            async { upgrade(&self.router)?.migrate_for_start(&need.provider, need.schema).await };
         asked.await.unwrap_or_else(|error| MigrationStatus::Unreachable(error.message))
     }
 }
 
 impl CallRouter {
+    /// A component that reads a copy needs the schema there. The store itself is asked only while the copy lacks it.
+    async fn migrate_for_start(
+        &self,
+        provider: &ComponentId,
+        id: Digest,
+    ) -> Result<MigrationStatus, CallError> {
+        let desired = self.state.desired();
+        let copied =
+            Schema::find(&desired, provider, id).zip(Purpose::Copy.declaration(&desired, provider));
+        let Some(((schema, _), spec)) = copied else {
+            return self.route_migration(provider, id).await;
+        };
+        match self.followers.copy(provider, spec, Instant::now() + ASK_TIMEOUT).await {
+            None => self.route_migration(provider, id).await,
+            Some(copy) if copy.has_migrations(schema.migrations).await => {
+                Ok(MigrationStatus::Applied)
+            }
+            Some(_) => Ok(match self.route_migration(provider, id).await? {
+                MigrationStatus::Applied => {
+                    MigrationStatus::Running("its copy on this node is catching up".into())
+                }
+                status => status,
+            }),
+        }
+    }
+
     async fn route_migration(
         &self,
         provider: &ComponentId,

@@ -10,7 +10,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest, SqlSessionCounters,
 };
-use wattle_contracts::record::AccessRequest;
+use wattle_contracts::record::{AccessRequest, ProviderKind};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
@@ -132,6 +132,27 @@ impl LinkedDatabase {
                 )?
             }
         };
+        // The statements of an open transaction are pinned to this node, and so take the usual route.
+        if let Ok(Target::Provider(spec)) = desired.target(provider)
+            && let ProviderKind::Backend(backend) = &spec.kind
+            && at.is_none()
+            && spec.copies().is_some()
+            && let Some(copy) =
+                Box::pin(router.followers.copy(provider, spec, context.deadline)).await
+        {
+            let node = router.state.id();
+            let transactions = router.providers.backends().transactions();
+            let databases = ServedDatabases { node, backends: &copy, transactions };
+            let server = (provider, LocalProvider::Backend(backend));
+            return Ok(Box::pin(databases.execute(
+                (node, &self.source),
+                server,
+                request,
+                context.deadline,
+            ))
+            .await);
+        }
+
         let route = router.route_along(&desired, link, context, at, "provider of SQL databases")?;
         // A move waits for the open transactions, so their statements go on.
         let (route, _pass) =

@@ -12,6 +12,7 @@ use wattle_node_stores::admin::{
     check_stores, elect_homes, end_holds, rebuild_sites, recover_moves, sweep_stores, watch_files,
 };
 use wattle_node_stores::each_side;
+use wattle_node_stores::followers;
 use wattle_node_stores::replicas;
 
 use super::Node;
@@ -102,6 +103,7 @@ impl Node {
         tasks.spawn(watch_files(self.stores.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(followers::run(self.dispatcher.followers.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(each_side::run(
             self.providers.each_side().clone(),
             self.stores.clone(),

@@ -1,5 +1,6 @@
 //! The embedded `wattle:sql` backend: SQLite, with a folder for each database in the provider's folder.
 
+mod applied;
 mod check;
 mod checksums;
 mod compiled;
@@ -36,6 +37,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_node_storage::state::StoreGate;
 
+pub(super) use self::applied::AppliedDatabases;
 pub(super) use self::check::{check, count_rows, is_database, repair};
 use self::connection::Guarded;
 pub use self::copy::open as open_file;

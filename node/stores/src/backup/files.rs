@@ -13,8 +13,17 @@ use wattle_node_local::data_dir::{
 };
 
 /// Names in a data folder that belong to a running node, are regenerated, are damaged, or can't be copied consistently.
-const LEFT_OUT: [&str; 8] =
-    ["state.redb.damaged", "lock.next", "api.sock", "code", DOWNLOADS, PROCESSES, PROGRAM, BACKUP];
+const LEFT_OUT: [&str; 9] = [
+    "state.redb.damaged",
+    "lock.next",
+    "api.sock",
+    "code",
+    DOWNLOADS,
+    PROCESSES,
+    PROGRAM,
+    BACKUP,
+    crate::followers::FOLDER,
+];
 
 /// Names that file systems and desktops create on an empty disk.
 const SYSTEM_NAMES: [&str; 6] = [

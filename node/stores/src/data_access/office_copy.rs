@@ -8,22 +8,25 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use futures::{TryStreamExt as _, stream};
 use tempfile::TempDir;
-use tokio::sync::mpsc::Sender;
+use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::task::spawn_blocking;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::ProviderKind;
 use wattle_contracts::store_identity::Epoch;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{
     Base64Bytes, COPY_IS_READ_ONLY, DataLine, KeyValueAction, KeyValueQuery, OfficeCopy,
 };
 use wattle_node_base::question::{Question, json_line};
+use wattle_node_local::timestamp;
 use wattle_node_providers::sql::{self, Databases};
 
 use super::keyvalue::MAX_SUGGESTIONS;
 use super::store_backup::format::{DataOrigin, Record, Writer};
 use super::store_backup::{ALL_PARTS, lines_of};
 use super::{DataAccess, channel_response, invalid};
+use crate::followers::Past;
 use crate::office_copies::{About, Generation, OfficeCopies};
 use crate::replicas::ReplicaData;
 
@@ -45,16 +48,18 @@ pub(super) struct HeldCopy {
 enum CopyData {
     Carried(Box<Generation>),
     Replica(ReplicaData),
+    Past(Past),
 }
 
 impl DataAccess {
     /// Lists this node's copies of the question's store.
-    pub fn answer_copies(&self, question: &Question) -> BodyStream {
+    pub fn answer_copies(&self, question: &Question) -> Result<BodyStream, CallError> {
         let carried = self.copies.all().map(|(name, copy)| copy.describe(name));
         let replicas = self.providers.replicas().copies().into_iter().map(|(_, copy)| copy);
         let copies = carried.chain(replicas).filter(|copy| copy.instance.store == question.target);
+        let copies = copies.chain(self.followers.last_states(&question.target)?);
         let lines: Vec<_> = copies.map(|copy| json_line(&copy)).collect();
-        BodyStream::new(stream::iter(lines))
+        Ok(BodyStream::new(stream::iter(lines)))
     }
 
     /// The copy `name`; `None` for any other name.
@@ -62,6 +67,12 @@ impl DataAccess {
         if let Some(current) = self.copies.current(name) {
             let description = current.describe(name.clone());
             return Some(HeldCopy { description, data: CopyData::Carried(Box::new(current)) });
+        }
+        if let Some(past) = self.followers.past_named(name) {
+            return Some(HeldCopy {
+                description: past.describe().ok()?,
+                data: CopyData::Past(past),
+            });
         }
         let (replica, description) = self.providers.replicas().copy_named(name)?;
         Some(HeldCopy { description, data: CopyData::Replica(replica) })
@@ -77,7 +88,31 @@ impl DataAccess {
     ) -> Result<(), CallError> {
         let OfficeCopy { instance, cell, .. } = &copy.description;
         let about = Question { target: instance.store.clone(), ..question.clone() };
-        self.admit(&about, part, format!("{operation} on the copy from {cell}"))
+        let source = match &copy.data {
+            CopyData::Past(past) => {
+                format!("the history of {instance} at {}", timestamp::rfc3339(past.time))
+            }
+            CopyData::Carried(_) | CopyData::Replica(_) => format!("the copy from {cell}"),
+        };
+        self.admit(&about, part, format!("{operation} on {source}"))
+    }
+
+    /// Opens the database `name` of `copy`. The second result has its files, and must outlast its use.
+    pub(super) async fn open_database_of(
+        &self,
+        copy: HeldCopy,
+        name: &str,
+    ) -> Result<(Arc<dyn Databases>, Box<dyn Send>)> {
+        if let CopyData::Past(past) = &copy.data {
+            if !ProviderKind::embedded(past.contract()).is_some_and(|kind| kind.is_sql()) {
+                bail!("{} is not a provider of SQL databases", past.instance());
+            }
+            let restored = self.followers.restore_past(past).await?;
+            let databases = restored.databases("a store's history is read-only".into()).await?;
+            return Ok((databases, Box::new(restored)));
+        }
+        let (copy, scratch) = self.open_copy(copy).await?;
+        Ok((open_database(copy, name.to_owned()).await?, Box::new(scratch)))
     }
 
     /// Opens `copy` for reading.
@@ -98,8 +133,16 @@ impl DataAccess {
         let replica = match copy.data {
             CopyData::Carried(current) => return Ok(Some((*current, None))),
             CopyData::Replica(replica) => replica,
+            CopyData::Past(past) => {
+                let (access, contract) = (self.clone(), past.contract().to_owned());
+                let restored = self.followers.restore_past(&past).await?;
+                let lines = lines_of(move |out| async move {
+                    access.send_past(&past, &restored, out).await.map(Some)
+                });
+                return self.spool(lines, copy.description, contract, None).await.map(Some);
+            }
         };
-        let OfficeCopy { name, instance, cell, taken_ms, log, reports, .. } = copy.description;
+        let OfficeCopy { name, instance, log, .. } = copy.description.clone();
         let completed = self.uploads.scratch()?;
         let replicas = self.providers.replicas();
         let (storage, (contract, data)) = match replica {
@@ -117,13 +160,27 @@ impl DataAccess {
             last: Some((term, index)),
             ..self.origin_in(&instance, None)
         });
-        let mut lines = self.records_of_replica(&storage, &contract, data);
+        let lines = self.records_of_replica(&storage, &contract, data);
+        let opened = self.spool(lines, copy.description, contract, origin).await?;
 
+        // A site that has returned meanwhile may have cleared the replica, to copy it anew.
+        let after = replicas.copy_named(&name);
+        Ok(after.is_some_and(|(_, description)| description.log == log).then_some(opened))
+    }
+
+    /// Writes the `lines` of a backup's records to a temporary copy.
+    async fn spool(
+        &self,
+        mut lines: Receiver<DataLine>,
+        description: OfficeCopy,
+        contract: String,
+        origin: Option<DataOrigin>,
+    ) -> Result<OpenCopy> {
+        let OfficeCopy { name, instance, cell, taken_ms, reports, .. } = description;
         let scratch = self.uploads.scratch()?;
         let copies = OfficeCopies::temporary(scratch.path());
-        let draft_name = name.clone();
         let write = move || -> Result<OpenCopy> {
-            let mut draft = copies.draft(&draft_name)?;
+            let mut draft = copies.draft(&name)?;
             let entries = loop {
                 match lines.blocking_recv() {
                     Some(DataLine::Value(bytes)) => draft.write(&bytes.0)?,
@@ -136,11 +193,7 @@ impl DataAccess {
                 |id| About { instance, cell, contract, taken_ms, entries, id, origin, reports };
             Ok((draft.finish(about)?, Some(scratch)))
         };
-        let opened = spawn_blocking(write).await??;
-
-        // A site that has returned meanwhile may have cleared the replica, to copy it anew.
-        let after = replicas.copy_named(&name);
-        Ok(after.is_some_and(|(_, description)| description.log == log).then_some(opened))
+        spawn_blocking(write).await?
     }
 
     pub(super) fn answer_key_value_of_copy(
@@ -170,6 +223,9 @@ impl DataAccess {
         self.admit_to_copy(question, &copy, ALL_PARTS, "backup")?;
         let access = self.clone();
         Ok(channel_response(lines_of(move |out| async move {
+            if let CopyData::Past(past) = &copy.data {
+                return access.back_up_past(past, out).await.map(Some);
+            }
             let (copy, _scratch) = access.open_copy(copy).await?;
             let copy = verified(copy).await?;
             let mut out = Writer::new(out);
@@ -190,7 +246,7 @@ async fn verified(copy: Generation) -> Result<Generation> {
 }
 
 /// Opens the database `name` of `copy`.
-pub(super) async fn open_database(copy: Generation, name: String) -> Result<Arc<dyn Databases>> {
+async fn open_database(copy: Generation, name: String) -> Result<Arc<dyn Databases>> {
     let (mut records, mut others) = (copy.records.clone().records(), Vec::new());
     while let Some((record, bytes)) = records.try_next().await? {
         match record {

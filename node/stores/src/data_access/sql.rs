@@ -19,7 +19,6 @@ use wattle_node_api::{DataLine, READ_ONLY_SQL_QUESTION, SqlQuery};
 use wattle_node_base::question::Question;
 use wattle_node_providers::sql::{ScriptFailure, open_databases, run_queries, run_script};
 
-use super::office_copy::open_database;
 use super::{DataAccess, invalid, response};
 use crate::ProviderAccess;
 
@@ -42,10 +41,8 @@ impl DataAccess {
             return Ok(in_time(query.timeout_millis, async move {
                 let statements =
                     split(SqlDialect::Sqlite, &query.script).map_err(|error| error.message)?;
-                let (copy, _scratch) =
-                    access.open_copy(copy).await.map_err(|error| format!("{error:#}"))?;
-                let opened = open_database(copy, query.database.clone()).await;
-                let opened = opened.map_err(|error| format!("{error:#}"))?;
+                let opened = access.open_database_of(copy, &query.database).await;
+                let (opened, _files) = opened.map_err(|error| format!("{error:#}"))?;
                 lines_of(&statements, run_script(&*opened, &query.database, &statements).await)
             }));
         }

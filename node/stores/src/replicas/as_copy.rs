@@ -32,8 +32,15 @@ pub(crate) struct DataPlace {
 }
 
 impl DataPlace {
+    /// A new place in the temporary folder `scratch`.
+    pub(crate) async fn temporary(scratch: &Path) -> Result<Self> {
+        let file = scratch.join("keys");
+        let database = spawn_blocking(move || Database::open(&file)).await??;
+        Ok(Self { tables: KeyValueTables::new(database), folder: scratch.join("files") })
+    }
+
     /// The data under the name `storage`, of a store of `contract`.
-    pub(super) fn machine(
+    pub(crate) fn machine(
         &self,
         contract: &str,
         storage: &ComponentId,
@@ -71,6 +78,7 @@ impl LocalReplica {
             size: StoreSize::default(),
             log: Some((status.lineage.epoch().0, status.last.term, status.last.index)),
             is_replica: true,
+            is_history: false,
             reports: ReportDates::default(),
         })
     }
@@ -112,6 +120,7 @@ impl ReplicaHost {
                 size: StoreSize::default(),
                 log: one.log,
                 is_replica: true,
+                is_history: false,
                 reports: ReportDates::default(),
             };
             Some((
@@ -154,10 +163,7 @@ impl ReplicaHost {
 
         let from = open_machine(&group).await.context("the replica is starting: try again")?;
         Reserve::of(scratch).check(self.files.size(storage)?.bytes)?;
-        let file = scratch.join("keys");
-        let database = spawn_blocking(move || Database::open(&file)).await??;
-        let copy =
-            DataPlace { tables: KeyValueTables::new(database), folder: scratch.join("files") };
+        let copy = DataPlace::temporary(scratch).await?;
 
         let to = copy.machine(&contract, storage)?;
         to.open(false).await?;

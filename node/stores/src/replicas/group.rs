@@ -14,6 +14,7 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::replication::{Machine, Tenure};
 use wattle_node_storage::state::{ReplicaName, Stamp, StampMismatch};
 
+use super::journal::Journal;
 use crate::asides::derived_name;
 
 /// The maximum number of commands that wait for a replica.
@@ -62,6 +63,8 @@ pub(super) struct Group {
     pub(super) stop: CancellationToken,
     /// The data, for repairs. The task does not open it anew while this is locked.
     pub(super) machine: tokio::sync::Mutex<Option<Weak<dyn Machine>>>,
+    /// Locked during all work on the data, so that a follower reads the data at the journal's end.
+    pub(super) journal: Arc<tokio::sync::Mutex<Journal>>,
     commands: mpsc::Sender<Command>,
     /// The other end, until the task takes it. The task drops it when it ends.
     inbox: Mutex<Option<mpsc::Receiver<Command>>>,
@@ -94,6 +97,8 @@ pub(super) struct Shared {
     pub(super) is_stranded: bool,
     /// The index up to which the data has all effects.
     pub(super) applied: u64,
+    /// The index of the last of those effects when the latest work began.
+    pub(super) last_effect: u64,
     /// The index up to which rows that were mended may have effects.
     pub(super) mended_until: u64,
     /// The stamp of the last flush of the replica's files.
@@ -110,6 +115,7 @@ impl Group {
             placement: watch::Sender::default(),
             stop: CancellationToken::new(),
             machine: tokio::sync::Mutex::default(),
+            journal: Arc::default(),
             commands,
             inbox: Mutex::new(Some(inbox)),
             shared: Mutex::new(Shared { owns_data, standing, ..Shared::default() }),

@@ -19,6 +19,7 @@ use wattle_mesh_core::consensus::{
     Cause, Choice, DiskWrite, Output, Replica, TakeOverError, Timeline, Work,
 };
 use wattle_mesh_core::drain::handover_patience;
+use wattle_mesh_core::following::{EffectStamp, MARK};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::WallClock;
 use wattle_node_providers::replication::{Machine, Request, Tenure};
@@ -76,6 +77,8 @@ struct Task<'a> {
     noted_index: u64,
     /// The last known [`Machine::progress`].
     progress: u64,
+    /// The index of the last known membership.
+    membership: u64,
 }
 
 /// The state of a tenure. Dropping it fails its requests, and then lets waiting ones see that.
@@ -83,6 +86,8 @@ struct Leading {
     requests: mpsc::UnboundedReceiver<Request>,
     waiting: HashMap<u64, oneshot::Sender<()>>,
     tenure: Tenure,
+    /// The number in its stamps.
+    id: u64,
     sealing: Option<BoxFuture<'static, Option<GateSeal>>>,
     seal: Option<GateSeal>,
     drained_at: Option<Instant>,
@@ -127,6 +132,7 @@ impl<'a> Task<'a> {
             noted_timeline: Timeline::default(),
             noted_index: 0,
             progress: 0,
+            membership: 0,
         }
     }
 
@@ -185,6 +191,10 @@ impl<'a> Task<'a> {
                 work::log_decision(&host.state, &group.instance, decision);
             }
             self.publish(&replica);
+            self.mark_new_members(&replica);
+            if outputs.iter().any(|output| matches!(output, Output::Work(_))) {
+                group.with(|shared| shared.last_effect = replica.last_applied_effect());
+            }
             outputs.into_iter().for_each(|output| self.execute(output));
             self.begin_write(replica.is_leader());
             let next = replica.next_deadline();
@@ -278,6 +288,16 @@ impl<'a> Task<'a> {
         self.next_ticket += 1;
         leading.waiting.insert(self.next_ticket, done);
         match effect {
+            Some(effect) if effect == MARK || self.host.is_followed(self.group) => {
+                let epoch = replica.meta().lineage.generation;
+                let stamp = EffectStamp {
+                    tenure: leading.id,
+                    epoch,
+                    term: replica.meta().term,
+                    time: leading.tenure.time().own().0,
+                };
+                replica.propose(now, self.next_ticket, stamp.on(&effect));
+            }
             Some(effect) => replica.propose(now, self.next_ticket, effect),
             None => replica.confirm(now, self.next_ticket),
         }
@@ -293,6 +313,7 @@ impl<'a> Task<'a> {
         if let Some((service, leading)) = service.zip(self.leading.as_ref()) {
             self.group.with(|shared| shared.serving = Some((service, leading.tenure.clone())));
             tracing::debug!(store = %self.group.instance, "this node leads");
+            self.host.news.tell_all(&self.group.instance);
             self.host.leads.send_replace(());
         }
         replica.handle_worked(self.host.state.now(), result);
@@ -309,8 +330,15 @@ impl<'a> Task<'a> {
                     let tenure =
                         tenure.with_version_check(self.version_check()).with_clock(self.clock());
                     let (waiting, sealing, seal, drained_at) = (HashMap::new(), None, None, None);
-                    self.leading =
-                        Some(Leading { requests, waiting, tenure, sealing, seal, drained_at });
+                    self.leading = Some(Leading {
+                        requests,
+                        waiting,
+                        tenure,
+                        id: rand::random(),
+                        sealing,
+                        seal,
+                        drained_at,
+                    });
                 }
                 let tenure = self.leading.as_ref().map(|leading| leading.tenure.clone());
                 let (host, group) = (Arc::clone(self.host), Arc::clone(self.group));
@@ -330,6 +358,17 @@ impl<'a> Task<'a> {
                 leading.drained_at = Some(Instant::now() + patience);
             }
             Output::Deposed => self.end_tenure(),
+        }
+    }
+
+    /// Gives the journal of a new member a point in common with the others, so that followers can continue there.
+    fn mark_new_members(&mut self, replica: &Replica) {
+        let index = replica.membership().index;
+        if std::mem::replace(&mut self.membership, index) != index
+            && let Some(leading) = &self.leading
+            && self.host.is_followed(self.group)
+        {
+            drop(leading.tenure.propose(MARK.into()));
         }
     }
 

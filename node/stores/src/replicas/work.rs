@@ -9,6 +9,7 @@ use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Action, Aside, Decision, Work, Worked};
+use wattle_mesh_core::following::without_stamps;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::error::BackendError;
@@ -17,6 +18,7 @@ use wattle_node_storage::state::{KeptCopy, Stamp, StampMismatch, StoreGate};
 
 use super::ReplicaHost;
 use super::group::Group;
+use super::journal::LockedJournal;
 use super::mend::with_remedy;
 use crate::asides::Purpose;
 
@@ -44,7 +46,14 @@ pub(super) async fn run(
     tenure: Option<Tenure>,
 ) -> Done {
     let mut done = Done { result: Worked::Done, machine, service: None, lost_files: None };
-    done.result = match host.work(&group, &mut done, work, tenure).await {
+    let mut journal = host.journal(&group).await;
+    let outcome = match host.before_work(&group, &mut journal, &work).await {
+        Ok(()) => host.work(&group, &mut done, &mut journal, work, tenure).await,
+        Err(error) => Err(BackendError::other(error)),
+    };
+    drop(journal);
+
+    done.result = match outcome {
         Ok(result) => result,
         Err(BackendError::Damaged(why)) => Worked::Damaged(with_remedy(&group, &why)),
         Err(BackendError::Mismatch(why)) => Worked::Mismatch(why.to_string()),
@@ -70,6 +79,7 @@ impl ReplicaHost {
         &self,
         group: &Group,
         done: &mut Done,
+        journal: &mut LockedJournal,
         work: Work,
         tenure: Option<Tenure>,
     ) -> Result<Worked, BackendError> {
@@ -92,8 +102,10 @@ impl ReplicaHost {
                 machine.open(is_new).await?;
             }
             Work::Apply(effects) => {
-                let applied = self.apply_with_mending(group, &*machine, effects).await;
+                let bare = without_stamps(effects.clone());
+                let applied = self.apply_with_mending(group, &*machine, bare).await;
                 self.unless_needed(group, applied).await?;
+                self.record_changes(group, journal, effects).await;
             }
             Work::CaughtUp => machine.caught_up().await?,
             Work::Flush => {

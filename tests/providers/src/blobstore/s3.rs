@@ -1,6 +1,6 @@
 //! The S3 backend against a mock server.
 
-pub(crate) mod garage;
+mod garage;
 mod server;
 
 use std::path::Path;

@@ -84,7 +84,7 @@ async fn amqp_heals_after_every_fault() {
 
 #[tokio::test]
 async fn s3_heals_after_every_fault() {
-    use crate::blobstore::s3::garage::{ACCESS_KEY, Garage, SECRET_KEY, program};
+    use wattle_tests::servers::garage::{ACCESS_KEY, Garage, SECRET_KEY, program};
     let Some(program) = program() else {
         return left_out("faults of S3", "this machine has no garage");
     };

@@ -109,6 +109,7 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
         outbox: None,
         replication: None,
         office_copy: false,
+        followers: None,
     };
     for (spec, serving) in [(stateless, vec![node(0), node(1)]), (store, vec![node(2)])] {
         let target = CallTarget { id: &id, provider: Some(&spec), site: OwnSite::default() };

@@ -96,6 +96,11 @@ impl Pool {
         Self::unopened(path, None, gate, true)
     }
 
+    /// The connections to a view that is only read.
+    pub(super) fn of_view(view: Arc<View>) -> Arc<Self> {
+        Self::unopened(view.path().to_owned(), Some(view), StoreGate::unlisted(), false)
+    }
+
     fn unopened(
         path: PathBuf,
         view: Option<Arc<View>>,

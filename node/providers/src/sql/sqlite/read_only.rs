@@ -1,4 +1,4 @@
-//! Queries on the exported file of a database, which never changes.
+//! Queries on the exported file of a database, or on a view of it. Neither ever changes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement}
 
 use super::connection::Guarded;
 use super::pool::Pool;
+use super::replica::View;
 use super::statement;
 use crate::error::BackendError;
 use crate::sql::{Databases, Transaction};
@@ -22,6 +23,10 @@ pub(crate) struct ReadOnlyFile {
 impl ReadOnlyFile {
     pub(crate) fn new(file: PathBuf, refusal: String) -> Self {
         Self { pool: Pool::read_only(file), refusal }
+    }
+
+    pub(super) fn of_view(view: Arc<View>, refusal: String) -> Self {
+        Self { pool: Pool::of_view(view), refusal }
     }
 
     fn query(&self, request: SqlStatement) -> BoxFuture<'static, Result<SqlReply, SqlError>> {

@@ -1,0 +1,177 @@
+//! A state of a store, restored from an archive into a temporary folder.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use tempfile::TempDir;
+use tokio::task::spawn_blocking;
+use wattle_mesh_core::following::{Content, Point, Progress, Run, RunId, SegmentName};
+use wattle_node_local::data_dir::make_private_folder;
+use wattle_node_providers::error::BackendError;
+use wattle_node_providers::replication::Machine;
+use wattle_node_providers::sql::{self, Databases};
+use wattle_node_storage::state::Reserve;
+
+use super::Followers;
+use super::archive::Archive;
+use super::follower::Identity;
+use crate::data_access::Section;
+use crate::replicas::DataPlace;
+
+/// The size of the effects that are applied at once, in bytes.
+const BATCH_BYTES: usize = 2 << 20;
+
+/// The data of a store at one point of a run. Dropping it deletes the files.
+pub(crate) struct Restored {
+    pub(crate) place: DataPlace,
+    pub(super) machine: Arc<dyn Machine>,
+    pub(super) run: RunId,
+    /// Whether further changes may be applied to it.
+    pub(super) is_intact: bool,
+    /// The records of a snapshot, which take the place of the other data.
+    snapshot: Option<Arc<File>>,
+    progress: Progress,
+    /// The effects up to `progress` that are not applied yet.
+    batch: Vec<(u64, Bytes)>,
+    batch_bytes: usize,
+    scratch: TempDir,
+}
+
+impl Followers {
+    /// Restores `run` with its changes up to `index`.
+    pub(super) async fn restore(
+        &self,
+        id: &Identity,
+        archive: &mut Archive,
+        run: &Run,
+        index: u64,
+    ) -> Result<Restored> {
+        let scratch = self.uploads.scratch()?;
+        let place = DataPlace::temporary(scratch.path()).await?;
+        make_private_folder(&place.folder)?;
+        let machine = place.machine(&id.contract, &id.instance.store)?;
+        machine.open(false).await?;
+        let snapshot =
+            run.is_snapshot().then(|| tempfile::tempfile_in(scratch.path())).transpose()?;
+
+        let mut restored = Restored {
+            place,
+            machine,
+            run: run.id,
+            is_intact: true,
+            snapshot: snapshot.map(Arc::new),
+            progress: Progress::default(),
+            batch: Vec::new(),
+            batch_bytes: 0,
+            scratch,
+        };
+        for name in &run.base {
+            restored.replay(archive, *name, index).await?;
+        }
+        restored.advance(archive, run, index).await?;
+        Ok(restored)
+    }
+}
+
+impl Restored {
+    pub(crate) fn point(&self) -> Point {
+        self.progress.last
+    }
+
+    /// The records of a backup, if it is the snapshot of an `each-side` store.
+    pub(crate) fn snapshot(&self) -> Result<Option<Section>> {
+        Ok(self.snapshot.as_ref().map(|file| Section::of(file.try_clone()?)).transpose()?)
+    }
+
+    /// Its SQL databases as they are now. Statements that write fail with `refusal`.
+    pub(crate) async fn databases(&self, refusal: String) -> Result<Arc<dyn Databases>> {
+        let folder = self.place.folder.clone();
+        spawn_blocking(move || sql::applied(&folder, &refusal)).await?
+    }
+
+    /// Applies the further changes of its `run` up to `index`. After an error, it is not intact.
+    pub(super) async fn advance(
+        &mut self,
+        archive: &mut Archive,
+        run: &Run,
+        index: u64,
+    ) -> Result<()> {
+        for name in &run.changes {
+            if self.point().index < name.index.min(index) {
+                self.replay(archive, *name, index).await?;
+            }
+        }
+        ensure!(self.progress.is_whole(), "its first copy of the data is not complete");
+        self.apply(archive).await
+    }
+
+    async fn replay(&mut self, archive: &mut Archive, name: SegmentName, index: u64) -> Result<()> {
+        let segment = archive.read(name).await?;
+        if segment.from.is_start() {
+            self.progress.clone_from(&segment.from);
+        }
+        let mut rest = segment.rest_after(&self.progress).ok_or_else(|| archive.lose(name))?;
+        if let Content::Changes { changes, .. } = &mut rest.content {
+            changes.retain(|change| change.point.index <= index);
+        }
+
+        let was_whole = self.progress.is_whole();
+        self.progress = rest.end().ok_or_else(|| archive.lose(name))?;
+        match rest.content {
+            Content::Piece { effect, .. } => self.queue(0, effect),
+            Content::Changes { changes, .. } => {
+                changes.into_iter().for_each(|it| self.queue(it.point.index, it.effect))
+            }
+        }
+
+        if !was_whole || self.batch_bytes >= BATCH_BYTES {
+            self.apply(archive).await?;
+        }
+        if !was_whole && self.progress.is_whole() {
+            // From here on, each change is checked against the data that it was made for.
+            let outcome = self.machine.caught_up().await;
+            self.judge(archive, outcome)?;
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, index: u64, effect: Bytes) {
+        if !effect.is_empty() {
+            self.batch_bytes += effect.len();
+            self.batch.push((index, effect));
+        }
+    }
+
+    async fn apply(&mut self, archive: &mut Archive) -> Result<()> {
+        let effects = std::mem::take(&mut self.batch);
+        if effects.is_empty() {
+            return Ok(());
+        }
+        let bytes = std::mem::take(&mut self.batch_bytes) as u64;
+        let room = Reserve::of(self.scratch.path()).left_for_transient();
+        ensure!(
+            room.is_none_or(|room| bytes <= room),
+            "the node's disk has no room to restore it; see: wattle help full-disk"
+        );
+
+        if let Some(file) = self.snapshot.clone() {
+            let write = move || effects.iter().try_for_each(|(_, piece)| (&*file).write_all(piece));
+            return Ok(spawn_blocking(write).await??);
+        }
+        let outcome = self.machine.apply(effects).await;
+        self.judge(archive, outcome)
+    }
+
+    fn judge(&self, archive: &mut Archive, outcome: Result<(), BackendError>) -> Result<()> {
+        if let Err(
+            BackendError::Mismatch(_) | BackendError::Damaged(_) | BackendError::Protocol(_),
+        ) = outcome
+        {
+            archive.give_up(self.run);
+        }
+        outcome.context("its changes can't be applied")
+    }
+}
