@@ -16,7 +16,10 @@ mod stored_value;
 mod undo_section;
 
 pub use blob::{BlobOperation, BlobReply, BlobRequest, ObjectId, ObjectInfo};
-pub use migration::{MigrationSet, MigrationSetError, MigrationStatus};
+pub use migration::{
+    DroppedObject, MigrationDrop, MigrationSet, MigrationSetError, MigrationStatus,
+    convert_migrations,
+};
 pub use publish::{PublishError, PublishReply, PublishRequest};
 pub use request_error::RequestError;
 pub use sql::{

@@ -1,9 +1,15 @@
 //! The files of a provider's migrations, and the status of a database that is asked to apply them.
 
+mod drops;
+mod folder;
+mod unsupported;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::drops::{DroppedObject, MigrationDrop};
+pub use self::folder::convert_migrations;
 use super::{ScriptError, ScriptStatement, SqlDialect, SqlRequest, undo_section};
 use crate::artifact;
 use crate::id::Digest;
@@ -34,10 +40,18 @@ const UNDO_REFUSAL: &str = "this section would undo the migration at once: remov
 #[derive(Debug, Clone)]
 pub struct MigrationSet {
     dialect: SqlDialect,
-    /// The text of each file, by path. It is the same in every encoding and with any line endings.
-    texts: BTreeMap<String, String>,
-    /// The first line of each undo section, by the path of its file.
-    undo_lines: BTreeMap<String, usize>,
+    /// By path.
+    files: BTreeMap<String, MigrationFile>,
+}
+
+#[derive(Debug, Clone)]
+struct MigrationFile {
+    /// It is the same in every encoding and with any line endings.
+    text: String,
+    /// The first line of its undo section.
+    undo_line: Option<usize>,
+    /// The line for which it is refused as a new migration, and the reason.
+    refusal: Option<(usize, &'static str)>,
 }
 
 /// The reason why a folder is not a set of migrations.
@@ -88,7 +102,7 @@ pub enum MigrationStatus {
 impl MigrationSet {
     /// Reads the migrations in a packed folder, which may be signed.
     ///
-    /// They may have undo sections, since 0.3 declared such files: see [`Self::check_undo_sections`].
+    /// They may have undo sections, since 0.3 declared such files: see [`Self::check_new_files`].
     pub fn read(packed: &[u8], dialect: SqlDialect) -> Result<Self, MigrationSetError> {
         Self::parse(artifact::files(packed).ok_or(MigrationSetError::NotAFolder)?, dialect)
     }
@@ -99,7 +113,7 @@ impl MigrationSet {
         dialect: SqlDialect,
     ) -> Result<Self, MigrationSetError> {
         let set = Self::parse(files, dialect)?;
-        set.check_undo_sections(&[])?;
+        set.check_new_files(&[])?;
         Ok(set)
     }
 
@@ -107,7 +121,8 @@ impl MigrationSet {
         files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
         dialect: SqlDialect,
     ) -> Result<Self, MigrationSetError> {
-        let (mut texts, mut undo_lines, mut bytes) = (BTreeMap::new(), BTreeMap::new(), 0);
+        let mut parsed = BTreeMap::new();
+        let mut bytes = 0;
         let mut databases = BTreeMap::<&str, BTreeMap<i64, &str>>::new();
         for (path, content) in files {
             let wrong = |why| MigrationSetError::Name(path.into(), why);
@@ -116,35 +131,28 @@ impl MigrationSet {
                 return Err(MigrationSetError::SameNumber(other.into(), path.into()));
             }
             bytes += content.len();
-            if bytes > MAX_BYTES || texts.len() == MAX_FILES || databases.len() > MAX_DATABASES {
+            if bytes > MAX_BYTES || parsed.len() == MAX_FILES || databases.len() > MAX_DATABASES {
                 return Err(MigrationSetError::TooLarge);
             }
-            let (text, undo_line) = text_of(path, content, dialect)?;
-            texts.insert(path.to_owned(), text);
-            if let Some(line) = undo_line {
-                undo_lines.insert(path.to_owned(), line);
-            }
+            parsed.insert(path.to_owned(), MigrationFile::parse(path, content, dialect)?);
         }
-        if texts.is_empty() {
+        if parsed.is_empty() {
             Err(MigrationSetError::Empty)
         } else {
-            Ok(Self { dialect, texts, undo_lines })
+            Ok(Self { dialect, files: parsed })
         }
     }
 
-    /// Refuses a file with an undo section, unless one of the `declared` versions has it. A database may have the checksum
-    /// of such a file, so its section can't be removed.
-    pub fn check_undo_sections(&self, declared: &[&Migrations]) -> Result<(), MigrationSetError> {
-        if self.undo_lines.is_empty() {
-            return Ok(());
-        }
-        for (path, checksum) in self.checksums() {
-            let Some(line) = self.undo_lines.get(&path).copied() else { continue };
+    /// Refuses a file with an undo section or an unsupported feature, unless one of the `declared` versions has it. A
+    /// database may have the checksum of such a file, so it can't be corrected.
+    pub fn check_new_files(&self, declared: &[&Migrations]) -> Result<(), MigrationSetError> {
+        for (path, file) in self.files.iter().filter(|(_, file)| file.refusal.is_some()) {
+            let checksum = file.checksum();
             let is_declared = declared.iter().flat_map(|one| &one.files).any(|(other, sum)| {
-                *sum == checksum && Migration::place(other) == Migration::place(&path)
+                *sum == checksum && Migration::place(other) == Migration::place(path)
             });
             if !is_declared {
-                return Err(MigrationSetError::Text(path, line, UNDO_REFUSAL.into()));
+                file.check_new(path)?;
             }
         }
         Ok(())
@@ -152,21 +160,53 @@ impl MigrationSet {
 
     /// The checksum of each file, by its path.
     pub fn checksums(&self) -> BTreeMap<String, String> {
-        let checksum = |text: &str| {
-            // Many editors trim lines whenever they save a file.
-            let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
-            Digest::of(lines.join("\n").as_bytes()).hex().chars().take(CHECKSUM_DIGITS).collect()
-        };
-        self.texts.iter().map(|(path, text)| (path.clone(), checksum(text))).collect()
+        self.files.iter().map(|(path, file)| (path.clone(), file.checksum())).collect()
     }
 
     /// The statements of the file `path` without its undo section, if it is one of the set.
     pub fn statements(&self, path: &str) -> Option<Vec<ScriptStatement<'_>>> {
-        let mut statements = self.dialect.split(self.texts.get(path)?).ok()?;
-        if let Some(marker) = self.undo_lines.get(path) {
-            statements.retain(|statement| statement.line <= *marker);
+        let file = self.files.get(path)?;
+        let mut statements = self.dialect.split(&file.text).ok()?;
+        if let Some(marker) = file.undo_line {
+            statements.retain(|statement| statement.line <= marker);
         }
         Some(statements)
+    }
+}
+
+impl MigrationFile {
+    fn parse(path: &str, content: &[u8], dialect: SqlDialect) -> Result<Self, MigrationSetError> {
+        let wrong = |line, why: &str| MigrationSetError::Text(path.into(), line, why.into());
+        let text = normalized(path, content)?;
+        if let Some(at) = text.lines().position(is_down_marker) {
+            return Err(wrong(at + 1, UNDO_REFUSAL));
+        }
+        let statements =
+            dialect.split(&text).map_err(|ScriptError { line, problem }| wrong(line, problem))?;
+        if statements.is_empty() {
+            let why = "the file has no statement, and could not be edited once it is applied";
+            return Err(wrong(1, why));
+        }
+
+        let undo_line = undo_section::find(&text, &statements, dialect);
+        let refusal = match undo_line {
+            Some(line) => Some((line, UNDO_REFUSAL)),
+            None => unsupported::find(&text, &statements, dialect),
+        };
+        Ok(Self { text, undo_line, refusal })
+    }
+
+    fn check_new(&self, path: &str) -> Result<(), MigrationSetError> {
+        match self.refusal {
+            Some((line, why)) => Err(MigrationSetError::Text(path.into(), line, why.into())),
+            None => Ok(()),
+        }
+    }
+
+    fn checksum(&self) -> String {
+        // Many editors trim lines whenever they save a file.
+        let lines: Vec<&str> = self.text.lines().map(str::trim_end).collect();
+        Digest::of(lines.join("\n").as_bytes()).hex().chars().take(CHECKSUM_DIGITS).collect()
     }
 }
 
@@ -175,11 +215,11 @@ fn classify(path: &str) -> Result<Option<(&str, i64)>, &'static str> {
     let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
     let (is_sql, is_numbered) =
         (name.ends_with(".sql"), name.starts_with(|c: char| c.is_ascii_digit()));
-    if name.starts_with('.')
-        || IGNORED.iter().any(|end| name.ends_with(end))
-        || !(is_sql || is_numbered)
-    {
+    if is_ignored(path) || !(is_sql || is_numbered) {
         return Ok(None);
+    }
+    if name.ends_with(".go") {
+        return Err("goose's Go migrations can't run on a node: write it as a .sql file");
     }
     if !is_sql {
         return Err(
@@ -202,33 +242,26 @@ fn classify(path: &str) -> Result<Option<(&str, i64)>, &'static str> {
     Ok(Some((database, number)))
 }
 
-/// The normalized text of a file, and the first line of its undo section.
-fn text_of(
-    path: &str,
-    content: &[u8],
-    dialect: SqlDialect,
-) -> Result<(String, Option<usize>), MigrationSetError> {
-    let wrong = |line, why: &str| MigrationSetError::Text(path.into(), line, why.into());
-    let text = decode(path, content).map_err(|error| wrong(error.line, &error.message))?;
-    let text = text.replace("\r\n", "\n").trim_ascii_end().to_owned();
-    let is_down = |line: &str| {
-        let comment = line.trim_start().strip_prefix("--").unwrap_or_default();
-        let comment = comment.trim_start().to_ascii_lowercase();
-        DOWN_MARKERS.iter().any(|marker| comment.starts_with(marker))
-    };
-    if let Some(at) = text.lines().position(is_down) {
-        return Err(wrong(at + 1, UNDO_REFUSAL));
-    }
-    let statements =
-        dialect.split(&text).map_err(|ScriptError { line, problem }| wrong(line, problem))?;
-    if statements.is_empty() {
-        return Err(wrong(
-            1,
-            "the file has no statement, and could not be edited once it is applied",
-        ));
-    }
-    let undo_line = undo_section::find(&text, &statements, dialect);
-    Ok((text, undo_line))
+/// Whether a file is hidden, a backup, or the undo file of a migration.
+fn is_ignored(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
+    name.starts_with('.') || IGNORED.iter().any(|end| name.ends_with(end))
+}
+
+/// The text of a file, which is the same in every encoding and with any line endings.
+fn normalized(path: &str, content: &[u8]) -> Result<String, MigrationSetError> {
+    let text = decode(path, content)
+        .map_err(|error| MigrationSetError::Text(path.into(), error.line, error.message))?;
+    Ok(text.replace("\r\n", "\n").trim_ascii_end().to_owned())
+}
+
+/// The text of a line that is a comment, in lower case.
+fn comment_of(line: &str) -> Option<String> {
+    Some(line.trim_start().strip_prefix("--")?.trim().to_ascii_lowercase())
+}
+
+fn is_down_marker(line: &str) -> bool {
+    comment_of(line).is_some_and(|text| DOWN_MARKERS.iter().any(|marker| text.starts_with(marker)))
 }
 
 #[cfg(test)]
@@ -284,7 +317,7 @@ mod tests {
             ("2.sql", text, false),
             ("1.sql", "SELECT 1;\n-- Down\nDROP TABLE a;", false),
         ] {
-            let checked = parse(path, text).check_undo_sections(&[&declared]);
+            let checked = parse(path, text).check_new_files(&[&declared]);
             assert_eq!(checked.is_ok(), is_accepted, "{path}: {text}");
         }
     }

@@ -59,6 +59,39 @@ impl Migrations {
 }
 
 impl Migration {
+    /// Follows the number that is put before the name of another tool's migration, as in `2~V1.1__tax.sql`.
+    pub(crate) const NUMBER_SEPARATOR: char = '~';
+
+    /// Whether a user means this migration by `text`: its file, its subfolder, or the version in that name.
+    ///
+    /// A number that was put before the name does not count, since it may be the version of another migration.
+    pub fn is_named(&self, text: &str) -> bool {
+        let ends = ["/migration.sql", "/up.sql", "/"];
+        let text = ends.iter().find_map(|end| text.strip_suffix(end)).unwrap_or(text);
+        let text = text.strip_prefix("up/").unwrap_or(text);
+        let name = self.original_name();
+        if text == self.path || text == name || Some(text) == name.strip_suffix(".sql") {
+            return true;
+        }
+        let version = |text: &str| -> Option<Vec<u64>> {
+            let parts = text.trim_start_matches(['V', 'B']).split(['.', '_']);
+            parts.map(|part| part.replace('-', "").parse().ok()).collect()
+        };
+        if !self.path.contains(Self::NUMBER_SEPARATOR) {
+            return text.parse() == Ok(self.number);
+        }
+        let separator = if name.starts_with(['V', 'B']) { "__" } else { "_" };
+        let own = name.trim_end_matches(".sql").split(separator).next().and_then(version);
+        own.is_some() && own == version(text)
+    }
+
+    /// Its file name, without a number that was put before it.
+    fn original_name(&self) -> &str {
+        let name = self.path.rsplit('/').next().unwrap_or(&self.path);
+        let rest = name.trim_start_matches(|c: char| c.is_ascii_digit());
+        rest.strip_prefix(Self::NUMBER_SEPARATOR).unwrap_or(name)
+    }
+
     /// The database and the number that a path names.
     pub fn place(path: &str) -> Option<(&str, i64)> {
         let (database, name) = path.split_once('/').unwrap_or((SqlRequest::DEFAULT, path));
@@ -75,6 +108,21 @@ impl Migration {
         let Some((old, new)) = applied.iter().zip(wanted).find(differs) else {
             return Ok(wanted.get(applied.len()..).unwrap_or_default());
         };
+        // The migrations of other tools may be counted, so that adding or removing one shifts those after it.
+        let is_later_in = |list: &[Self], one: &Self| {
+            list.iter().any(|other| {
+                other.number > one.number && other.original_name() == one.original_name()
+            })
+        };
+        if old.original_name() != new.original_name() {
+            if is_later_in(wanted, old) {
+                return Err(MigrationConflict::Inserted(new.path.clone(), old.path.clone()));
+            }
+            if is_later_in(applied, new) {
+                return Err(MigrationConflict::Removed(old.path.clone()));
+            }
+        }
+
         let is_moved = |one: &&Self| one.checksum == old.checksum && one.number > old.number;
         let moved = Some(new).filter(|new| new.checksum == old.checksum);
         let old_path = old.path.clone();

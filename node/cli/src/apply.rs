@@ -1,5 +1,6 @@
 //! `wattle app apply`, and the path by which `deploy` and `revert` declare an app as well.
 
+mod drops;
 mod first_calls;
 mod migrations;
 mod remote_backends;
@@ -17,6 +18,7 @@ use wattle_contracts::id::AppName;
 use wattle_mesh_core::roster::quoted;
 use wattle_node_api::{ApplyReply, Client};
 
+pub(crate) use self::drops::{PlannedDrop, planned_drops};
 use self::first_calls::FirstCalls;
 use self::migrations::MigrationWatch;
 pub(crate) use self::migrations::refused_migrations;
@@ -175,6 +177,7 @@ impl Declare {
         app: &SignedApp,
     ) -> Result<Applied> {
         let name = app.manifest().app.clone();
+        migrations::check_new_files(client, app).await?;
         let first_calls = match self.wait {
             Some(wait) if wait.is_zero() => None,
             _ => Some(FirstCalls::before(node, &name).await?),

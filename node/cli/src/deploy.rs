@@ -21,7 +21,9 @@ use wattle_project::Project;
 pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
 pub(super) use self::receivers::lost_receivers;
 pub(super) use self::urls::Url;
-use super::apply::{Declare, SignedApp, State, command_line, refused_migrations};
+use super::apply::{
+    Declare, PlannedDrop, SignedApp, State, command_line, planned_drops, refused_migrations,
+};
 use super::output::{notes, print, print_json};
 use super::plan::without_code;
 use super::{NodeArgs, build, sign, versions};
@@ -62,6 +64,9 @@ struct Deployed {
     state: Option<State>,
     #[serde(flatten)]
     plan: Plan,
+    /// The tables and columns that its new migrations drop.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    drops: Vec<PlannedDrop>,
     notes: Vec<String>,
     urls: Vec<Url>,
 }
@@ -90,8 +95,14 @@ impl Deploy {
         } else {
             Vec::new()
         };
+        let drops = if app.manifest().providers.values().any(|one| one.migrations.is_some()) {
+            planned_drops(&app, &versions::of(&client, &name).await?)?
+        } else {
+            Vec::new()
+        };
         if !self.node.json {
-            print(&(summary(&name, &plan) + &notes(&warnings)))?;
+            let dropped: Vec<String> = drops.iter().map(PlannedDrop::to_string).collect();
+            print(&(summary(&name, &plan) + &notes(&dropped) + &notes(&warnings)))?;
         }
         if self.dry_run && !self.declare.has_new_stores() {
             let refusals = refused_migrations(&app, &versions::of(&client, &name).await?)?;
@@ -116,7 +127,7 @@ impl Deploy {
             let (state, notes) = applied.map(|applied| (applied.state, applied.notes)).unzip();
             let applied = state.is_some() && !plan.changes.is_empty();
             let notes = notes.unwrap_or(warnings);
-            return print_json(&Deployed { app: name, applied, state, plan, notes, urls });
+            return print_json(&Deployed { app: name, applied, state, plan, drops, notes, urls });
         }
         let Some(applied) = applied else { return Ok(()) };
         print(&applied.text())?;

@@ -30,7 +30,7 @@ use wattle_project::{MANIFEST, Project};
 
 use self::placement::{Step, Unplaced};
 use self::windows::SiteSwitch;
-use super::apply::{SignedApp, command_line, refused_migrations};
+use super::apply::{PlannedDrop, SignedApp, command_line, planned_drops, refused_migrations};
 use super::deploy::{self, Plan};
 use super::output::{print, print_json, rfc3339, shown};
 use super::sim::{MAX_SEEDS, Rehearsal, RehearsalOutcome, Rehearsed};
@@ -90,6 +90,9 @@ struct Planned {
     /// at offline sites.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The tables and columns that its new migrations would drop.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    drops: Vec<PlannedDrop>,
     /// The times at which the sites would switch, if the manifest has a maintenance window.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     switches: Vec<SiteSwitch>,
@@ -176,6 +179,7 @@ impl PlanVerb {
                 offline_warnings,
             ]
             .concat(),
+            drops: planned_drops(&app, &history)?,
             switches,
             unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,
@@ -337,6 +341,7 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
         unplaced,
         refusals,
         warnings,
+        drops,
         switches,
         unfinished,
         rehearsal: _,
@@ -354,6 +359,7 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
     let unplaced = unplaced.iter().map(|Unplaced { of, why }| format!("{of}: {why}"));
     section("can't be placed:", unplaced.collect());
     section("would be refused:", refusals.clone());
+    section("would drop data:", drops.iter().map(PlannedDrop::to_string).collect());
     section("warnings:", warnings.clone());
     section("unfinished:", unfinished.iter().cloned().collect());
     if plan.changes.is_empty() && unfinished.is_none() {

@@ -12,6 +12,7 @@ use tempfile::NamedTempFile;
 use wattle_contracts::artifact::{self, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_contracts::manifest::ModelFolder;
+use wattle_contracts::provider::{SqlDialect, convert_migrations};
 use wattle_node_local::data_dir;
 use wattle_node_local::input::read_file;
 use wattle_project::componentize;
@@ -23,7 +24,7 @@ use crate::user_keys::usual_publisher_key;
 #[derive(Args)]
 pub(super) struct Sign {
     /// A component, or a module for WASI preview 1, which is converted into one. It may also be a provider's program,
-    /// or a folder with a model or a component's files; their signature is written beside them.
+    /// or a folder with a model, migrations or a component's files; their signature is written beside them.
     file: PathBuf,
     /// The publisher's private key: `publisher.key` in this folder, or else your own (`~/.config/wattle`).
     #[arg(long, value_name = "FILE", default_value_os_t = usual_publisher_key())]
@@ -35,14 +36,31 @@ pub(super) struct Sign {
     /// files.
     #[arg(long)]
     detached: bool,
+    /// With --out: the folder has the migrations of another tool, such as Prisma, so sign their forward part.
+    #[arg(long, requires = "out")]
+    migrations: bool,
 }
 
 impl Sign {
     pub(super) fn run(self) -> Result<()> {
         let key = data_dir::read_key(&self.key)?;
         let name = self.file.display();
-        let file = contents(&self.file)?;
+        let mut file = contents(&self.file)?;
         let failed = || format!("can't sign {name}");
+        if self.migrations {
+            file = convert_migrations(&file, None).with_context(failed)?.unwrap_or(file);
+        }
+        // Only a manifest tells whether a folder has migrations or a component's files, so both forms are signed. If it
+        // can't be converted, the command that reads the manifest says why.
+        if self.out.is_none()
+            && self.file.is_dir()
+            && let Ok(Some(converted)) = convert_migrations(&file, None)
+        {
+            let out = beside_migrations(&self.file);
+            let detached = artifact::sign_detached(&converted, &key).with_context(failed)?;
+            write(&out, &self.file, &detached)?;
+            eprintln!("wattle: the signature of its forward migrations is in {}", out.display());
+        }
         // A program is left unchanged unless `--out` is given, so that it can still be run and edited. So is a
         // folder.
         let is_kept = artifact::is_program(&file) || self.file.is_dir();
@@ -149,12 +167,22 @@ fn beside(component: &Path) -> PathBuf {
     name.into()
 }
 
+/// The file with the signature of a folder's converted migrations.
+fn beside_migrations(folder: &Path) -> PathBuf {
+    beside(folder).with_extension("migrations.sig")
+}
+
 /// Reads a component, or a program or a model in the form of one, and attaches its detached signature, if any.
 pub(super) fn read(component: &Path) -> Result<Vec<u8>> {
     let name = component.display();
     let bytes = as_component(contents(component)?).with_context(|| format!("can't use {name}"))?;
-    let detached = beside(component);
-    match read_file(&detached, MAX_ARTIFACT) {
+    attach(bytes, component, &beside(component))
+}
+
+/// Attaches the signature in the file `detached`, if that exists, to the `bytes` of `component`.
+fn attach(bytes: Vec<u8>, component: &Path, detached: &Path) -> Result<Vec<u8>> {
+    let name = component.display();
+    match read_file(detached, MAX_ARTIFACT) {
         Ok(signature) => artifact::attach(&bytes, &signature)
             .with_context(|| format!("{} does not match {name}", detached.display())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(bytes),
@@ -183,6 +211,21 @@ pub(super) fn read_files(path: &Path) -> Result<Vec<u8>> {
     let file = read(path)?;
     ensure!(artifact::files(&file).is_some(), "{name} is one file: expected a folder of files");
     Ok(file)
+}
+
+/// Like [`read`], for the migrations of a provider. Those of another tool are converted.
+pub(super) fn read_migrations(path: &Path, dialect: SqlDialect) -> Result<Vec<u8>> {
+    let name = path.display();
+    let packed = read_files(path)?;
+    let converted = convert_migrations(&packed, Some(dialect))
+        .with_context(|| format!("the migrations in {name}"))?;
+    let Some(converted) = converted else { return Ok(packed) };
+    ensure!(
+        path.is_dir(),
+        "{name} has the unconverted migrations of another tool. Sign their folder again: wattle \
+         component sign FOLDER --migrations --out {name}"
+    );
+    attach(converted, path, &beside_migrations(path))
 }
 
 /// Like [`read`], for the program of a provider.

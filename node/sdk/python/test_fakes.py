@@ -1,4 +1,5 @@
 import unittest
+from pathlib import Path
 
 import checks
 from wattle_sdk import kv, messages, sql, testing
@@ -49,6 +50,12 @@ class Fakes(unittest.TestCase):
         testing.migrate("../tests/migrations")
         self.assertEqual(sql.Database().execute("DELETE FROM notes"), 2)
         self.assertEqual(sql.Database("archive").execute("DELETE FROM old_notes"), 0)
+
+    def test_only_the_forward_part_of_another_tools_folder_runs(self) -> None:
+        for folder in Path("../tests/folders").iterdir():
+            testing.reset()
+            testing.migrate(folder)
+            self.assertEqual(sql.Database().execute("DELETE FROM steps WHERE done = 'abc'"), 1, folder)
 
     def test_an_outbox_publishes_only_what_commits(self) -> None:
         testing.use_outbox()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{Digest, LocalName};
 use wattle_contracts::manifest::{Manifest, read_limited};
-use wattle_contracts::provider::{MigrationSet, SqlDialect};
+use wattle_contracts::provider::{MigrationSet, SqlDialect, convert_migrations};
 use wattle_contracts::record::Migrations;
 use wattle_contracts::wire;
 
@@ -37,7 +37,11 @@ pub(super) fn read(
             File::open(&path).and_then(|file| read_limited(file, MAX_ARTIFACT))
         };
         let (files, found) = match (packed, declared.signed.take()) {
-            (Ok(packed), _) => {
+            (Ok(mut packed), _) => {
+                if path.is_dir() {
+                    let converted = convert_migrations(&packed, Some(dialect));
+                    packed = converted.map_err(|why| wrong(&why))?.unwrap_or(packed);
+                }
                 let set = MigrationSet::read(&packed, dialect).map_err(|why| wrong(&why))?;
                 (set.checksums(), Ok(Arc::new(set)))
             }

@@ -76,6 +76,7 @@ mod message_log;
 mod messages;
 mod messages_at_sites;
 mod metered;
+mod migration_folders;
 mod migrations;
 mod missing_files;
 mod nat;

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
 use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
-    ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest,
+    Client, ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest,
 };
 
 use super::SignedApp;
@@ -49,12 +49,51 @@ pub(super) fn read(
     if path.is_file() && path.extension().is_some_and(|end| end.eq_ignore_ascii_case("sql")) {
         bail!("{name} is one file: `migrations` names the folder of numbered .sql files");
     }
-    let packed = sign::read_files(path)?;
+    let packed = sign::read_migrations(path, dialect)?;
     let files = MigrationSet::read(&packed, dialect)
         .with_context(|| format!("the migrations in {name}"))?;
     let file = signed(packed)?;
     let migrations = Migrations { digest: Digest::of(&file), files: files.checksums() };
     Ok((file, migrations))
+}
+
+/// The migrations of each provider of `app`, unless only the nodes have their files.
+pub(super) fn migration_sets(
+    app: &SignedApp,
+) -> Result<Vec<(&LocalName, SqlDialect, MigrationSet)>> {
+    let mut sets = Vec::new();
+    for (name, provider) in &app.manifest().providers {
+        let signed = provider.migrations.as_ref().and_then(|one| one.signed.as_ref());
+        let packed = signed.and_then(|signed| app.signed_file(signed.digest));
+        if let Some((packed, dialect)) = packed.zip(SqlDialect::of_kind(&provider.kind)) {
+            sets.push((name, dialect, MigrationSet::read(packed, dialect)?));
+        }
+    }
+    Ok(sets)
+}
+
+/// Refuses a new file with an undo section before it is sent, since a node of 0.3 would accept it and run all of it.
+pub(super) async fn check_new_files(client: &Client, app: &SignedApp) -> Result<()> {
+    if migration_sets(app)?.iter().all(|(_, _, files)| files.check_new_files(&[]).is_ok()) {
+        return Ok(());
+    }
+    let refusals = refused_files(app, &versions::of(client, &app.manifest().app).await?)?;
+    ensure!(refusals.is_empty(), "{}", refusals.join("\n"));
+    Ok(())
+}
+
+/// The reasons for refusing files of `app` that no version in its `history` has.
+fn refused_files(app: &SignedApp, history: &HistoryReply) -> Result<Vec<String>> {
+    let known = history.versions.iter().map(versions::app_of).collect::<Result<Vec<_>>>()?;
+    let mut refusals = Vec::new();
+    for (name, _, files) in migration_sets(app)? {
+        let specs = known.iter().flatten().filter_map(|declared| declared.providers.get(name));
+        let declared: Vec<_> = specs.filter_map(|spec| spec.migrations.as_ref()).collect();
+        if let Err(why) = files.check_new_files(&declared) {
+            refusals.push(format!("provider `{name}`: {why}"));
+        }
+    }
+    Ok(refusals)
 }
 
 /// The reasons why a node would refuse the migrations of `app`, which has this `history`.
@@ -74,20 +113,8 @@ pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Res
         }
         known.push((version, declared));
     }
-    let mut refusals = Vec::new();
-    for (name, provider) in &manifest.providers {
-        let signed = provider.migrations.as_ref().and_then(|one| one.signed.as_ref());
-        let packed = signed.and_then(|signed| app.signed_file(signed.digest));
-        if let Some((packed, dialect)) = packed.zip(SqlDialect::of_kind(&provider.kind)) {
-            let specs = known.iter().filter_map(|(_, declared)| declared.providers.get(name));
-            let declared: Vec<_> = specs.filter_map(|spec| spec.migrations.as_ref()).collect();
-            if let Err(why) = MigrationSet::read(packed, dialect)?.check_undo_sections(&declared) {
-                refusals.push(format!("provider `{name}`: {why}"));
-            }
-        }
-        if !is_declared {
-            continue;
-        }
+    let mut refusals = refused_files(app, history)?;
+    for name in manifest.providers.keys().filter(|_| is_declared) {
         let mut applied: Vec<(&App, bool)> = Vec::new();
         for (version, declared) in &known {
             let may_be_applied = if version.is_current {

@@ -22,7 +22,7 @@ enum MigrationsRefused {
     #[error(transparent)]
     History(#[from] RewrittenMigration),
     #[error(transparent)]
-    UndoSection(#[from] MigrationSetError),
+    NewFile(#[from] MigrationSetError),
 }
 
 impl Deployer {
@@ -67,7 +67,7 @@ impl Deployer {
         let files = self.loader.migration_files(&provider, schema).await?;
         // The mesh of `wattle dev` can't know which files the real one has declared.
         if !self.is_dev {
-            self.check_undo_sections(&provider, &files)?;
+            self.check_new_files(&provider, &files)?;
         }
         let Some(mesh) = self.state.mesh().filter(|_| !request.new_stores) else { return Ok(()) };
         let history = mesh.records().versions(&app.name);
@@ -75,20 +75,20 @@ impl Deployer {
         Ok(checked.map_err(RewrittenMigration)?)
     }
 
-    /// Refuses an undo section in a file that no known version of the app has.
-    fn check_undo_sections(
+    /// Refuses an undo section or an unsupported feature in a file that no known version of the app has.
+    fn check_new_files(
         &self,
         provider: &ComponentId,
         files: &MigrationSet,
     ) -> Result<(), MigrationSetError> {
-        let Some(mesh) = self.state.mesh() else { return files.check_undo_sections(&[]) };
+        let Some(mesh) = self.state.mesh() else { return files.check_new_files(&[]) };
         let history = mesh.records().versions(&provider.app);
         let versions = history.current.iter().chain(&history.earlier);
         let declared: Vec<_> = versions
             .filter_map(|version| version.record.as_deref()?.app())
             .filter_map(|app| app.providers.get(&provider.name)?.migrations.as_ref())
             .collect();
-        files.check_undo_sections(&declared)
+        files.check_new_files(&declared)
     }
 
     /// The providers of `app` whose declared migrations have failed, and have succeeded nowhere.

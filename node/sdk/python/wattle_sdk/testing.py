@@ -1,12 +1,10 @@
 """Sets up and inspects the fakes. Call `reset` before each test."""
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 
-from ._error import Error
-from ._fakes import outbox
+from ._fakes import migrations, outbox
 from ._fakes.sql import Connection
 from ._fakes.state import state
 from ._host import to_bytes
@@ -83,15 +81,5 @@ def respond(subject: str, handler: Callable[[Message], None]) -> None:
 
 def migrate(folder: str | Path, database: str = "default") -> None:
     """Applies the migrations in a folder, and those in a subfolder to the database of its name."""
-    files: dict[int, Path] = {}
-    for path in Path(folder).iterdir():
-        if path.name.startswith(".") or path.name.lower().endswith(".down.sql"):
-            continue
-        if path.is_dir():
-            migrate(path, path.name)
-        elif path.suffix.lower() == ".sql":
-            digits = re.match(r"\d+", path.name)
-            if not digits or files.setdefault(int(digits[0]), path) != path:
-                raise Error("invalid", f"the name of the migration {path} must start with a unique number")
-    for _, path in sorted(files.items()):
-        Connection.open(database).database.executescript(path.read_text("utf-8-sig") + "\n; PRAGMA foreign_keys = ON")
+    for name, script in migrations.scripts(Path(folder), database):
+        Connection.open(name).database.executescript(script + "\n; PRAGMA foreign_keys = ON")

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { readdirSync } from "node:fs";
 import { beforeEach, test } from "node:test";
 import { Message, onMessage } from "#wattle/handlers";
 import * as kv from "#wattle/kv";
@@ -30,6 +31,13 @@ test("migrations are applied by number and database", () => {
   assert.equal(sql.open().execute("DELETE FROM notes"), 2);
   assert.equal(sql.open("archive").execute("DELETE FROM old_notes"), 0);
 });
+
+for (const tool of readdirSync("../tests/folders")) {
+  test(`only the forward part of the folder ${tool} runs`, () => {
+    testing.migrate(`../tests/folders/${tool}`);
+    assert.equal(sql.open().execute("DELETE FROM steps WHERE done = 'abc'"), 1);
+  });
+}
 
 test("an outbox publishes only what commits", () => {
   assert.throws(() => sql.open().transaction((tx) => [publishDurable("abandoned", ""), tx.execute("nonsense")]));

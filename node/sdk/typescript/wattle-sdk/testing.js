@@ -1,8 +1,7 @@
 // Sets up and inspects the fakes, which replace the node under Node.js. Call `reset` before each test.
 
-import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { WattleError } from "./error.js";
+import { scripts } from "./fakes/migrations.js";
 import { catchUp, hasId } from "./fakes/outbox.js";
 import { state } from "./fakes/state.js";
 import { Connection } from "./fakes/sql.js";
@@ -88,21 +87,7 @@ export function respond(subject, handler) {
  */
 export function migrate(folder, database = "default") {
   const path = folder.startsWith("/") ? folder : join(process.env.npm_package_json ?? "package.json", "..", folder);
-  /** @type {Map<number, string>} */
-  const files = new Map();
-  for (const entry of readdirSync(path, { withFileTypes: true })) {
-    if (/^\.|\.down\.sql$/i.test(entry.name)) continue;
-    if (entry.isDirectory()) {
-      migrate(join(folder, entry.name), entry.name);
-    } else if (/\.sql$/i.test(entry.name)) {
-      const number = parseInt(entry.name, 10);
-      if (Number.isNaN(number) || files.has(number)) {
-        throw new WattleError("invalid", `the name of the migration ${entry.name} must start with a unique number`);
-      }
-      files.set(number, join(path, entry.name));
-    }
-  }
-  for (const [, file] of [...files].sort(([a], [b]) => a - b)) {
-    Connection.open(database).script(`${readFileSync(file, "utf8")}\n; PRAGMA foreign_keys = ON`);
+  for (const [name, script] of scripts(path, database)) {
+    Connection.open(name).script(`${script}\n; PRAGMA foreign_keys = ON`);
   }
 }

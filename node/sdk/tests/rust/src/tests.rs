@@ -64,6 +64,18 @@ fn migrations_are_applied_by_number_and_database() -> Result<()> {
 }
 
 #[test]
+fn only_the_forward_part_of_another_tools_folder_runs() -> Result<()> {
+    let db = sql::open("default")?;
+    for folder in std::fs::read_dir("../folders")? {
+        let folder = folder?.path();
+        testing::migrate(&folder)?;
+        assert_eq!(db.execute("DELETE FROM steps WHERE done = 'abc'", ())?, 1, "{folder:?}");
+        db.execute("DROP TABLE steps", ())?;
+    }
+    Ok(())
+}
+
+#[test]
 fn an_outbox_publishes_only_what_commits() -> Result<()> {
     testing::use_outbox();
     let db = sql::open("default")?;

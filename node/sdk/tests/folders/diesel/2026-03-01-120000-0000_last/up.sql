@@ -1,0 +1,1 @@
+UPDATE steps SET done = done || 'c';

@@ -1,0 +1,2 @@
+CREATE TABLE steps (done text, note text);
+INSERT INTO steps (done) VALUES ('a');

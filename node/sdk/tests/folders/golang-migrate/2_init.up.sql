@@ -1,0 +1,3 @@
+CREATE TABLE steps (done text, note text);
+INSERT INTO steps (done) VALUES ('a');
+UPDATE steps SET done = done || 'b';

@@ -1,0 +1,2 @@
+-- no-transaction
+UPDATE steps SET done = done || 'c';
