@@ -3,6 +3,7 @@
 mod bad_input;
 mod catch_up;
 mod certificates;
+mod followers;
 mod journal;
 mod messages;
 mod new_site;

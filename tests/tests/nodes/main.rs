@@ -44,6 +44,7 @@ mod examples;
 mod exit_status;
 mod fallback;
 mod file_moves;
+mod followers;
 mod full_disk;
 mod full_receiver;
 mod gateway;
