@@ -34,6 +34,7 @@ mod queue_limits;
 mod replica_range;
 mod replication;
 mod resealed_keys;
+mod restore_order;
 mod retries;
 mod revocation;
 mod route;
@@ -91,6 +92,9 @@ pub use queue_limits::{QueueLimits, Retention};
 pub use replica_range::ReplicaRange;
 pub use replication::{Replication, ReplicationMode};
 pub use resealed_keys::{ResealedKey, ResealedKeys};
+pub use restore_order::{
+    RestoreAction, RestoreOrder, RestorePreview, RestoreReport, RestoreReports, RestoreState,
+};
 pub use retries::Retries;
 pub use revocation::{Revocation, Revoked};
 pub use route::{HttpRoute, internal_host_name};
@@ -428,6 +432,8 @@ impl Record {
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_4) => {
                 wire::RELEASE_0_4
             }
+            // An earlier release would run a withdrawn migration.
+            (key, _) if RestoreOrder::is_key(key) => wire::RELEASE_0_4,
             // An earlier release would send it to every site.
             (key, _) if key.addressee().is_some() => wire::RELEASE_0_4,
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {

@@ -49,6 +49,7 @@ pub mod records;
 pub mod redial;
 pub mod renewal;
 pub mod replicator;
+pub mod restores;
 pub mod rights;
 pub mod rollout;
 pub mod roster;

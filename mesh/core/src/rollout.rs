@@ -50,6 +50,7 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::trust::UnixMillis;
 
+use super::restores::Restores;
 use super::time::Time;
 use in_force::Step;
 pub use in_force::{InForce, SiteVersions, StartupCheck, before, needs_trial, on_trial};
@@ -153,6 +154,7 @@ pub struct Rollouts {
     /// The trial in this node's unit, for each app with sites.
     sites: BTreeMap<AppName, SiteTrial>,
     shelves: BTreeMap<AppName, Shelf>,
+    restores: Restores,
     /// The time of the declaration that was last in force here, for each app that had no sites then.
     undivided: BTreeMap<AppName, Hlc>,
     /// When this node's verdicts are written again, if they are not among the records.
@@ -190,6 +192,7 @@ impl Rollouts {
             trials: BTreeMap::new(),
             sites: BTreeMap::new(),
             shelves: BTreeMap::new(),
+            restores: Restores::default(),
             undivided: BTreeMap::new(),
             unwritten: None,
             piloting: None,
@@ -211,8 +214,12 @@ impl Rollouts {
         self.shelves.get_mut(app).into_iter().for_each(Shelf::mark_unsaved);
     }
 
-    /// Handles a record, if it has verdicts of any kind or closes a site. Returns whether it may change what is in force here.
+    /// Handles a record, if it has verdicts of any kind, closes a site or is about a restore. Returns whether it may change
+    /// what is in force here.
     pub fn handle_report(&mut self, record: &Record) -> Option<bool> {
+        if self.restores.add(record) {
+            return Some(true);
+        }
         if let Some(site) = SiteClosing::site_of(&record.key) {
             let is_new = !self.verdicts.closed_sites.contains(&site);
             self.verdicts.closed_sites.add(record);

@@ -146,6 +146,11 @@ impl Apply {
 }
 
 impl Declare {
+    /// The options for an update of the sites with the label `only`, or of all.
+    pub(super) fn new(only: Option<(String, String)>, wait: Option<Duration>) -> Self {
+        Self { wait, changes: Changes { only: Vec::from_iter(only), ..Changes::default() } }
+    }
+
     /// Adds the precondition that the app is still at `version`, unless `--if` names another.
     pub(super) fn if_still(mut self, version: Option<u64>) -> Self {
         self.changes.if_version = self.changes.if_version.or(version);

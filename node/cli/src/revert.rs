@@ -1,16 +1,18 @@
 //! `wattle app revert`.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::AppName;
+use wattle_contracts::id::{AppName, LabelSelector};
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::{App, UpdatePolicy, VersionHealth};
+use wattle_contracts::record::{App, StoreSite, UpdatePolicy, VersionHealth};
 use wattle_mesh_core::app_versions::{Earlier, Timeline, is_same_version};
 use wattle_mesh_core::rollout::site_label;
-use wattle_node_api::{AppFiles, VersionInfo};
+use wattle_node_api::{AppFiles, HistoryReply, VersionInfo};
 
-use super::apply::{Declare, SignedApp, State, command_line};
+use super::apply::{Applied, Declare, SignedApp, State, command_line};
 use super::deploy::{self, Plan, confirm, is_interactive, manifest_of};
 use super::output::{print, print_json, shown};
 use super::versions::{self, NOT_COUNTED};
@@ -93,11 +95,7 @@ impl Revert {
                 confirm()?;
             }
             let update = policy(app, all.iter().filter_map(|(_, app)| app.as_ref()));
-            let manifest = Manifest { update, ..manifest_of(app) };
-            let file = format!("version {to} of {name}");
-            let command =
-                command_line(&self.node, &["app", "revert", name.as_str(), &to.to_string()]);
-            let app = SignedApp::of_version(file, manifest, AppFiles::of(app)).declared_by(command);
+            let app = signed(&self.node, app, to, update);
             // The plan that was shown must still hold.
             let declare = self.declare.if_still(history.version).without_window();
             Some(declare.run(&self.node, &client, &app).await?)
@@ -139,6 +137,37 @@ impl Revert {
         );
         Ok(chosen)
     }
+}
+
+/// Declares version `to` of `history` again at one `site` or at all, because their data goes back to it.
+pub(super) async fn with_data(
+    node: &NodeArgs,
+    history: &HistoryReply,
+    to: u64,
+    site: Option<&StoreSite>,
+    waits: bool,
+) -> Result<Applied> {
+    let all = history.versions.iter().map(|info| Ok((info, versions::app_of(info)?)));
+    let all: Vec<Version<'_>> = all.collect::<Result<_>>()?;
+    let app = all.iter().find(|(info, _)| info.number == to).and_then(|(_, app)| app.as_ref());
+    let app = app.with_context(|| format!("version {to} is not kept"))?;
+
+    let mut update = policy(app, all.iter().filter_map(|(_, app)| app.as_ref()));
+    // A pilot may wait for a confirmation, while the data of the other sites has gone back.
+    update.first = LabelSelector::new();
+    let only = site.map(|site| (site.label.clone(), site.value.clone()));
+    let declare = Declare::new(only, (!waits).then_some(Duration::ZERO));
+    let declare = declare.if_still(history.version).without_window();
+    declare.run(node, &node.client()?, &signed(node, app, to, update)).await
+}
+
+/// The declaration that brings back `app`, which is version `to`.
+fn signed(node: &NodeArgs, app: &App, to: u64, update: UpdatePolicy) -> SignedApp {
+    let name = &app.name;
+    let manifest = Manifest { update, ..manifest_of(app) };
+    let file = format!("version {to} of {name}");
+    let command = command_line(node, &["app", "revert", name.as_str(), &to.to_string()]);
+    SignedApp::of_version(file, manifest, AppFiles::of(app)).declared_by(command)
 }
 
 /// The update policy for a revert to `app`: the one that it was rolled out with. A version that needed no update has none on

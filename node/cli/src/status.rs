@@ -30,6 +30,7 @@ use super::questions::{Asker, name_unanswered};
 use super::recovery::Emergencies;
 use super::site::{SiteArgs, SiteLabel};
 use super::store::history::{self, FollowerRow};
+use super::store::restore::unfinished;
 use super::{NodeArgs, apps, logs, transfers, versions};
 
 /// The number of log lines that are shown for a failing app.
@@ -77,6 +78,9 @@ struct AppStatus {
     /// The histories and the read-only copies of its stores.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     followers: Vec<FollowerRow>,
+    /// The sites that have yet to undo a migration.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    restores: Vec<String>,
     /// The last lines of its log, if something fails.
     log: Vec<String>,
 }
@@ -111,7 +115,9 @@ impl Status {
         let unanswered = call_stats::gather(&asker, &mut reply).await?;
         let names = nodes.names();
         name_unanswered("call counts", &unanswered, &names);
-        let HistoryReply { current, version, .. } = versions::of(&client, name).await?;
+        let history = versions::of(&client, name).await?;
+        let restores = unfinished(&history, &nodes, self.site.named().map(Into::into).as_ref());
+        let HistoryReply { current, version, .. } = history;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };
         let mut urls = urls::of_app(&nodes.nodes, &app);
         urls.retain(|url| site.as_ref().is_none_or(|site| site.nodes.contains(&url.node)));
@@ -133,6 +139,7 @@ impl Status {
             stores: stores?,
             transfers,
             followers,
+            restores,
             log: Vec::new(),
         };
         let rows = match &site {
@@ -282,6 +289,7 @@ fn text(
     let is_shown = |node: &&NodeInfo| site.is_none_or(|site| site.nodes.contains(&node.id));
     let parts = PartsView { nodes: nodes.iter().filter(is_shown).collect(), names, site, stores };
     text.extend(app.components.iter().map(|component| parts.component(component)));
+    text.push_str(&section("unfinished restores", status.restores.clone()));
     text.push_str(&section("transfers", transfers::lines(&status.transfers, names)));
     text.push_str(&section("answers at", url_lines(urls, nodes, names)));
     let providers = app.providers.iter().flat_map(|provider| parts.provider(provider));
@@ -366,6 +374,7 @@ mod tests {
             stores: Vec::new(),
             transfers: Vec::new(),
             followers: Vec::new(),
+            restores: Vec::new(),
             log,
         };
         let text = text(&status, &nodes, &Names::default(), SiteRows::Folded, 0)

@@ -19,6 +19,7 @@ mod mv;
 pub(crate) mod office_copy;
 mod progress;
 pub(crate) mod replicas;
+pub(crate) mod restore;
 mod rm;
 mod sites;
 mod take_over;
@@ -77,10 +78,13 @@ pub(super) enum StoreVerb {
         #[command(flatten)]
         past: moment::MomentArg,
     },
-    /// Fill a store from the backup of a store, which may have had another name or mesh.
+    /// Take a store back to before a migration or to a time, or fill it from a backup.
     ///
-    /// The file is verified before anything is changed. Apps keep running, and see the data as it arrives.
-    Restore(backup::Restore),
+    /// Without a file, it first shows what each site would discard, and can be undone. A site with other writes than those
+    /// keeps its data. Exits with status 0 if all selected sites have gone back.
+    ///
+    /// A file is verified before anything is changed. Apps keep running, and see the data as it arrives.
+    Restore(restore::Restore),
     /// Bring an SQLite file, an SQL dump or CSV into a store.
     ///
     /// A file or a dump becomes the database. CSV with --table adds and updates rows by their key, and writes only those that

@@ -13,6 +13,7 @@ use wattle_node_base::rpc::Protocol;
 use wattle_node_base::state::{NodeState, upgrade};
 use wattle_node_storage::state::ArtifactStore;
 use wattle_node_stores::admin::StoreAdmin;
+use wattle_node_stores::data_access::DataAccess;
 use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::followers::FollowerHost;
 use wattle_node_stores::replicas::ReplicaHost;
@@ -32,6 +33,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) router: Arc<CallRouter>,
     pub(crate) secrets: Arc<SecretService>,
     pub(crate) stores: Arc<StoreAdmin>,
+    pub(crate) data: DataAccess,
     pub(crate) questions: Arc<QuestionService>,
     pub(crate) bundles: Arc<Bundles>,
     pub(crate) followers: Arc<FollowerHost>,
@@ -216,6 +218,7 @@ impl InboundDispatcher {
                 Box::pin(self.questions.serve_question(origin, &header.route, payload, body)).await
             }
             Protocol::Replicas => Box::pin(self.replicas.serve(caller, payload, body)).await,
+            Protocol::RestorePoints => self.data.serve_point(caller, payload, body).await,
             Protocol::Secrets => Box::pin(self.secrets.reseal(caller, &header, &payload)).await,
             Protocol::Stores => {
                 Box::pin(self.stores.serve_transfer(caller, &route.target, payload, body)).await

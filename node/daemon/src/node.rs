@@ -30,7 +30,7 @@ use wattle_node_storage::state::{
 };
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
-use wattle_node_stores::data_access::{DataAccess, Uploads};
+use wattle_node_stores::data_access::{DataAccess, RestorePoints, Uploads};
 use wattle_node_stores::followers::{FollowerHost, Followers};
 use wattle_node_stores::office_copies::OfficeCopies;
 use wattle_node_stores::replicas::ReplicaHost;
@@ -65,6 +65,7 @@ pub(crate) struct Node {
     pub(crate) secrets: Arc<SecretService>,
     pub(crate) providers: Arc<ProviderHost>,
     pub(crate) stores: Arc<StoreAdmin>,
+    pub(crate) data: DataAccess,
     pub(crate) router: Arc<CallRouter>,
     pub(crate) outbox: OutboxAdmin,
     pub(crate) questions: Arc<QuestionService>,
@@ -224,6 +225,7 @@ impl Node {
             logs.clone(),
             tracer.clone(),
             Arc::new(store_replicas),
+            RestorePoints::open(data_dir.root(), state.provider_files()),
         ));
         let stores = Arc::new(StoreAdmin::new(
             state.clone(),
@@ -308,7 +310,11 @@ impl Node {
                 host: providers.each_side().clone(),
                 folder: data_dir.bundles(),
             }),
-            Arc::new(StoreCopyCargo { state: state.clone(), data, folder: data_dir.bundles() }),
+            Arc::new(StoreCopyCargo {
+                state: state.clone(),
+                data: data.clone(),
+                folder: data_dir.bundles(),
+            }),
             Arc::new(SegmentCargo {
                 state: state.clone(),
                 refresher: refresher.clone(),
@@ -339,6 +345,7 @@ impl Node {
             router: router.clone(),
             secrets: secrets.clone(),
             stores: stores.clone(),
+            data: data.clone(),
             questions: questions.clone(),
             followers,
             each_side: providers.each_side().clone(),
@@ -385,6 +392,7 @@ impl Node {
             secrets,
             providers,
             stores,
+            data,
             router,
             outbox,
             questions,

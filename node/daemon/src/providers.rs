@@ -31,6 +31,7 @@ use wattle_node_providers::backends::processes::Processes;
 use wattle_node_providers::keyvalue::{ServedStores, StoreHost};
 use wattle_node_providers::replication::ReplicaAccess;
 use wattle_node_storage::state::{KeyValueTables, ProviderFiles};
+use wattle_node_stores::data_access::{Pauses, RestorePoints};
 use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::replicas::ReplicaHost;
 
@@ -66,6 +67,8 @@ pub(crate) struct ProviderHost {
     /// The elected stores that have no home or several, each with the reason.
     home_problems: Mutex<Vec<(ComponentId, String)>>,
     migrations: MigrationJobs,
+    restore_points: RestorePoints,
+    pauses: Pauses,
     each_side: Arc<EachSideHost>,
     replicas: Arc<ReplicaHost>,
     relays: Relays,
@@ -87,6 +90,7 @@ impl ProviderHost {
         logs: Arc<Logs>,
         tracer: Tracer,
         replicas: Arc<ReplicaHost>,
+        restore_points: RestorePoints,
     ) -> Self {
         let each_side = Arc::new(EachSideHost::new(
             state.clone(),
@@ -112,6 +116,8 @@ impl ProviderHost {
             brokers: Brokers::default(),
             home_problems: Mutex::default(),
             migrations: MigrationJobs::default(),
+            restore_points,
+            pauses: Pauses::default(),
             relays: Relays::default(),
             later: LaterTasks::default(),
         }

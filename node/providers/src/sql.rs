@@ -2,6 +2,7 @@
 
 mod answer;
 mod component;
+pub mod exported;
 pub(crate) mod files;
 mod import;
 mod managed;
@@ -19,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
-use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
 use crate::error::{BackendError, SettingsError, Variant};
@@ -29,7 +30,7 @@ pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
 pub use self::import::{APP_TABLES, FileImport, LINE_COLUMN, RowCounts, quoted};
 pub use self::managed::Managed;
-pub use self::migrator::{MigrationPlan, Migrator};
+pub use self::migrator::{MigrationPlan, Migrator, UncommittedMigrations};
 pub use self::routed::{DatabaseLink, RoutedDatabase};
 pub use self::script::{ScriptFailure, run_queries, run_script};
 pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases};
@@ -127,6 +128,14 @@ pub trait Databases: Send + Sync {
         None
     }
 
+    /// Makes all writers of a database wait until the result is dropped, except [`Self::import`]. The embedded backend can.
+    fn hold_writers<'a>(
+        &'a self,
+        _database: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn Send>, SqlError>> {
+        Box::pin(async { Err(has_no_files()) })
+    }
+
     /// Writes a snapshot of a database to the new SQLite file `to`. The embedded backend can.
     fn export<'a>(
         &'a self,
@@ -173,6 +182,11 @@ pub trait Transaction: Send {
     /// Runs a component's statement, with [`Self::try_run`] if it is [recoverable](SqlStatement::recoverable).
     fn serve(&mut self, mut statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         if statement.take_recoverable() { self.try_run(statement) } else { self.run(statement) }
+    }
+
+    /// The [fingerprint](exported::DatabaseSummary) that the database has if this commits. The embedded backend knows it.
+    fn fingerprint(&mut self) -> BoxFuture<'_, Result<Option<Digest>, SqlError>> {
+        Box::pin(async { Ok(None) })
     }
 
     /// Commits or rolls back the transaction.

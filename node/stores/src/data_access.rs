@@ -28,6 +28,7 @@ pub use self::store_backup::format::{DataOrigin, Record as BackupRecord, read_ba
 pub(crate) use self::store_backup::format::{
     Head as BackupHead, Section, VERSION as BACKUP_VERSION,
 };
+pub use self::store_backup::going_back::{Pauses, RestorePoints};
 use crate::ProviderAccess;
 use crate::followers::Followers;
 use crate::office_copies::OfficeCopies;

@@ -13,6 +13,7 @@ use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::KeyPage;
 use wattle_node_storage::state::KeySnapshot;
 
+use crate::data_access::{Pauses, RestorePoints};
 use crate::each_side::EachSideHost;
 use crate::replicas::ReplicaHost;
 
@@ -23,6 +24,12 @@ pub trait ProviderAccess: Send + Sync {
 
     /// The replicas of `each-side` stores.
     fn each_side(&self) -> &Arc<EachSideHost>;
+
+    /// The restore points on this node.
+    fn restore_points(&self) -> &RestorePoints;
+
+    /// The pauses of key-value and blob stores that are going back.
+    fn pauses(&self) -> &Pauses;
 
     /// The backends that are open.
     fn backends(&self) -> &Backends;

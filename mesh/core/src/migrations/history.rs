@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::LocalName;
+use wattle_contracts::id::{ComponentId, LocalName};
 use wattle_contracts::record::{
     App, Migration, MigrationConflict, Migrations, ProviderKind, UpdateVerdict, VersionHealth,
 };
@@ -12,11 +12,13 @@ use wattle_contracts::wire::reasons::Reason;
 
 use super::Schema;
 use crate::app_versions::{VersionHistory, is_same_version};
+use crate::restores::Restores;
 
 /// The refusal of a version because of a conflict with the app's history.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the migration {0}. A database may have applied it, so nothing was changed; if none has, add --new-stores"
+    "the migration {0}. A database may have applied it, so nothing was changed; if none has, add --new-stores. \
+     To withdraw or correct it, see --before-version in: wattle store restore --help"
 )]
 pub struct RewrittenMigration(pub MigrationConflict);
 
@@ -57,6 +59,7 @@ pub fn check_history(
     provider: &LocalName,
     history: &VersionHistory,
     evidence: MigrationEvidence,
+    restores: &Restores,
 ) -> Result<(), MigrationConflict> {
     let Some(current) = history.current.as_ref().and_then(|one| one.record.as_deref()?.app())
     else {
@@ -69,7 +72,7 @@ pub fn check_history(
     });
     let versions: Vec<_> =
         [(current, evidence.may_be_applied())].into_iter().chain(earlier).collect();
-    check_versions(next, provider, &versions)
+    check_versions(next, provider, &versions, restores)
 }
 
 /// Like [`check_history`]. `versions` begin with the current one, and tell of each whether its migrations may have been
@@ -78,6 +81,7 @@ pub fn check_versions(
     next: &App,
     provider: &LocalName,
     versions: &[(&App, bool)],
+    restores: &Restores,
 ) -> Result<(), MigrationConflict> {
     let Some(schema) = Schema::in_app(next, provider) else { return Ok(()) };
     // A provider that was dropped, or had another kind of backend, had other databases.
@@ -85,8 +89,11 @@ pub fn check_versions(
         let kind = app.providers.get(provider).map(|spec| &spec.kind);
         matches!(kind, Some(ProviderKind::Backend(backend)) if backend.name == schema.backend.name)
     };
-    let applied =
-        versions.iter().take_while(is_continuous).filter(|(_, may_be_applied)| *may_be_applied);
+    let store = ComponentId::new(next.name.clone(), provider.clone());
+    let applied = versions
+        .iter()
+        .take_while(is_continuous)
+        .filter(|(app, may_be_applied)| *may_be_applied && !restores.may_correct(&store, app));
     let applied: Vec<&Migrations> =
         applied.filter_map(|(app, _)| Some(Schema::in_app(app, provider)?.migrations)).collect();
     // The last files may be missing in a revert, and in changes to the version that was reverted to.

@@ -70,7 +70,8 @@ fn only_migrations_that_may_have_been_applied_are_fixed() {
         let apps: Vec<App> = versions.iter().map(|(files, _)| shop(files)).collect();
         let versions: Vec<_> =
             apps.iter().zip(versions.iter().map(|(_, is_applied)| *is_applied)).collect();
-        check_versions(next, &id("orders").name, &versions).map_err(|why| why.to_string())
+        check_versions(next, &id("orders").name, &versions, &Default::default())
+            .map_err(|why| why.to_string())
     };
     let recoded = |files| {
         let mut app = shop(files);

@@ -107,9 +107,18 @@ impl Rollouts {
         let at = record.version.at;
         let mut situation =
             Situation::new(self.me, (app, at), labels, unit, &self.verdicts, undivided);
-        let version = situation.target();
-
         let shelf = self.shelves.entry(app.name.clone()).or_default();
+        let running = situation.running().and_then(|version| shelf.find(&version.id));
+        let is_withdrawn = running.is_some_and(|one| self.restores.is_withdrawn(one.app, labels));
+        let awaits_restore =
+            situation.unit.unit().site().is_some() && self.restores.holds_version(app, labels);
+        // Once the data has gone back, the running version no longer fits it, so neither pilots nor a window delay the next.
+        let must_leave = is_withdrawn && !awaits_restore;
+        let version = match situation.running().filter(|_| awaits_restore) {
+            Some(running) if situation.staged.is_some() => situation.unchanged(running),
+            _ => situation.target(must_leave),
+        };
+
         let known = situation.stock(shelf, record, &version.0, &get);
         let shelf = &*shelf;
         situation.held = situation.usable_held(shelf, &known);
@@ -118,8 +127,9 @@ impl Rollouts {
 
         let opened = self.sites.get(&app.name).and_then(|site| site.opened.clone());
         let mut awaited = None;
-        if let Some((window, kept)) =
-            situation.postponement(&choice.target, &chooser, opened.as_deref())
+        if !must_leave
+            && let Some((window, kept)) =
+                situation.postponement(&choice.target, &chooser, opened.as_deref())
         {
             awaited = Some((choice.target.clone(), window));
             (choice.target, choice.is_own_base) = kept;
@@ -248,7 +258,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The version that the unit is to try, and whether it takes that without a trial.
-    fn target(&self) -> (SiteVersion, bool) {
+    fn target(&self, must_leave: bool) -> (SiteVersion, bool) {
         let newest = SiteVersion::new(version_id(self.app, self.at), self.at);
         let Some((update, plan, gate)) = &self.staged else { return (newest, true) };
         let newest = SiteVersion { retries: plan.retries_at(self.unit.unit()), ..newest };
@@ -274,7 +284,7 @@ impl<'a> Situation<'a> {
         if is_admitted {
             return (newest, false);
         }
-        let catches_up = !matches!(gate, SiteGate::Waiting(_))
+        let catches_up = (must_leave || !matches!(gate, SiteGate::Waiting(_)))
             && !plan.is_previous_withdrawn
             && running.id != previous.id
             && running.since < previous.since

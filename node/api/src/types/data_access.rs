@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wattle_contracts::id::Digest;
 use wattle_contracts::provider::SqlValue;
+use wattle_contracts::record::RestoreState;
 
 /// The question whose arguments are an [`SqlQuery`].
 pub const SQL_QUESTION: &str = "sql";
@@ -128,6 +129,8 @@ pub enum DataLine {
     StoreId(String),
     /// The number of keys, databases or objects that were backed up or restored.
     Entries(u64),
+    /// The preview or the outcome of going back.
+    Restore(RestoreState),
     /// One side of a conflict.
     Conflict(ConflictingWrite),
     /// The request has succeeded.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Digest, LocalName, NodeId};
-use wattle_contracts::record::VersionHealth;
+use wattle_contracts::record::{RestoreOrder, RestoreReport, VersionHealth};
 
 /// The known changes of one record key.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,6 +27,12 @@ pub struct HistoryReply {
     /// For an app, the providers whose current migrations have failed, and have succeeded nowhere.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmigrated: BTreeSet<LocalName>,
+    /// For an app, the orders about its migrations, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restore_orders: Vec<RestoreOrder>,
+    /// The sites' reports on those orders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restore_reports: Vec<RestoreReport>,
 }
 
 /// One version of an app.

@@ -26,6 +26,8 @@ pub enum Protocol {
     Questions,
     /// Consensus between the replicas of `majority` stores.
     Replicas,
+    /// Copies of a store's restore points for its other replicas, or its next home.
+    RestorePoints,
     /// Requests to re-seal a secret.
     Secrets,
     /// Moving a store, copying into one, and finding its home.
@@ -56,6 +58,7 @@ impl Protocol {
         ]
         .into_iter()
         .chain(is_from_itself.then_some(Self::Stores))
+        .chain(is_from_itself.then_some(Self::RestorePoints))
         .find(|protocol| contract.interface() == Some(protocol.interface()))
         .filter(|_| contract.version().is_none());
         named.or((*source == Source::Operator).then_some(Self::Questions))
@@ -67,9 +70,12 @@ impl Protocol {
             // An operator's call opens no connection where a relay exists.
             Self::Bundles | Self::Questions | Self::Transfers => Source::Operator,
             // Relays pass on a call from a store to itself without knowing the protocol.
-            Self::EachSide | Self::Followers | Self::Parcels | Self::Replicas | Self::Stores => {
-                Source::Component(subject.clone())
-            }
+            Self::EachSide
+            | Self::Followers
+            | Self::Parcels
+            | Self::Replicas
+            | Self::RestorePoints
+            | Self::Stores => Source::Component(subject.clone()),
             Self::Secrets => Source::Secrets,
         };
         let package = if self == Self::Secrets { "secrets" } else { PACKAGE };
@@ -110,6 +116,7 @@ impl Protocol {
             Self::Parcels => "parcels",
             Self::Questions => "questions",
             Self::Replicas => "replicas",
+            Self::RestorePoints => "restore-points",
             Self::Secrets => "handover",
             Self::Stores => "stores",
             Self::Transfers => "transfers",
@@ -125,6 +132,7 @@ impl Protocol {
             // The sender replaces it with the name of its question.
             Self::Questions => "",
             Self::Replicas => "send",
+            Self::RestorePoints => "offer",
             Self::Secrets => "seal",
             Self::Stores => "move",
             Self::Transfers => "list",

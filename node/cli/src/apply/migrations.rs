@@ -12,6 +12,7 @@ use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
 use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
+use wattle_mesh_core::restores::Restores;
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
     Client, ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest,
@@ -113,8 +114,13 @@ pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Res
         }
         known.push((version, declared));
     }
+    let restores = Restores::of_orders(&history.restore_orders);
     let mut refusals = refused_files(app, history)?;
     for name in manifest.providers.keys().filter(|_| is_declared) {
+        let store = ComponentId::new(manifest.app.clone(), name.clone());
+        if let Err(why) = restores.check_declare(&store, &next) {
+            refusals.push(format!("provider `{name}`: {why}"));
+        }
         let mut applied: Vec<(&App, bool)> = Vec::new();
         for (version, declared) in &known {
             let may_be_applied = if version.is_current {
@@ -124,7 +130,7 @@ pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Res
             };
             applied.push((declared, may_be_applied));
         }
-        if let Err(conflict) = check_versions(&next, name, &applied) {
+        if let Err(conflict) = check_versions(&next, name, &applied, &restores) {
             refusals.push(format!("provider `{name}`: {}", RewrittenMigration(conflict)));
         }
     }

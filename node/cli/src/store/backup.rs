@@ -43,17 +43,11 @@ pub(crate) struct Backup {
     pub(super) at: StoreArgs,
 }
 
-#[derive(Args)]
+/// The restore of a file.
 pub(crate) struct Restore {
-    /// A file that `wattle store backup` has written, in this mesh or another.
     pub(super) file: PathBuf,
-    /// The store to fill. An app must declare it, with the contract of the original.
-    #[arg(value_name = "APP/STORE")]
     pub(super) store: ComponentId,
-    /// Delete the data that the store has. By default, such a store is refused.
-    #[arg(long)]
     pub(super) replace: bool,
-    #[command(flatten)]
     pub(super) at: StoreArgs,
 }
 
@@ -176,6 +170,16 @@ impl Restore {
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
         let text = format!("restored {store} from {path}: {}\n", amount(entries, unit, size));
         Ok((outcome, text))
+    }
+
+    /// Only sends the file to the store's node. Returns the id and the digest of that upload.
+    pub(super) async fn upload(&self) -> Result<(u64, Digest)> {
+        let file = File::open(&self.file)?;
+        let size = file.metadata()?.len().saturating_sub(TRAILER_BYTES as u64);
+        let begin = RestoreStep::Begin { size, replace: self.replace, wants_id: false };
+        let (id, _) = self.step(None, begin).await?;
+        let upload = Upload { at: &self.at, store: &self.store, home: None, id };
+        Ok((id, upload.send(&file, size).await?))
     }
 
     /// Executes `step`, on `home` if that is given. Returns the number and any store id in its response.

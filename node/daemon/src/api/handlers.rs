@@ -149,6 +149,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/v1/stores", get(stores::list))
         .route("/v1/stores/{app}/{name}/home", post(stores::plan_move))
         .route("/v1/stores/{app}/{name}/copy", post(stores::plan_copy))
+        .route("/v1/stores/{app}/{name}/restore", post(stores::order_restore))
         .route("/v1/stores/{app}/{name}/deletion", post(stores::record_deletion))
         .route("/v1/survive", get(survive::survive))
         .route("/v1/transfers", get(transfers::list))

@@ -3,7 +3,7 @@
 //! The error of a component or a backend may contain anything, as a log line does. Such callers see that something
 //! failed, but not why. Every reply that a viewer may request and that has error text passes through here.
 
-use wattle_contracts::record::{RecordKey, Right};
+use wattle_contracts::record::{RecordKey, RestoreState, Right};
 use wattle_node_api::{
     AppInfo, DeclaredStore, HistoryReply, NodesReply, OutboxGroup, ParkedInfo, Status,
 };
@@ -76,6 +76,15 @@ impl Caller {
             let changes =
                 reply.current.iter_mut().chain(&mut reply.lost).chain(&mut reply.held_back);
             changes.for_each(|change| change.body = None);
+        }
+        let foreign =
+            reply.restore_reports.iter_mut().filter(|one| !self.covers(&one.instance.store.app));
+        for state in foreign.flat_map(|report| report.states.values_mut()) {
+            match state {
+                RestoreState::Unconfirmed(preview) => preview.discards = vec![HIDDEN.into()],
+                RestoreState::Failed(why) => hide(why),
+                _ => {}
+            }
         }
         reply
     }

@@ -18,6 +18,7 @@ use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::blobstore::{body_of, data_of, limited, serve};
+use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::{BlobAnswer, BlobData, CallContext, MovingDeadline};
 
 use super::CallRouter;
@@ -70,6 +71,7 @@ impl CallRouter {
         let (route, _pass) = self.enter(provider, route).await?;
         let to = match route {
             Route::Local(server) => {
+                let _unpaused = self.providers.pauses().pass(provider, true).await;
                 return serve(&*self.providers, (provider, server), request, data).await;
             }
             Route::Remote(to) => to,
@@ -169,6 +171,7 @@ impl CallRouter {
                     self.authorizer.authorize_request_ingress(authorized, route, &asked, 0)?
                 };
                 let _pass = self.providers.enter_served_store(provider, &server).await?;
+                let _unpaused = self.providers.pauses().pass(provider, true).await;
                 let data = body.map(|body| limited(data_of(body), &link.options.grant));
                 serve(&*self.providers, (provider, server), request, data).await?
             }

@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use wattle_contracts::id::{AppName, ComponentId, LocalName};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationSetError};
-use wattle_contracts::record::{App, Record, RecordKey, UpdateVerdicts};
+use wattle_contracts::record::{App, Record, RecordKey, RestoreOrder, UpdateVerdicts};
+use wattle_contracts::wire;
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::migrations::{MigrationEvidence, RewrittenMigration, Schema, check_history};
+use wattle_mesh_core::restores::{Restores, WithdrawnMigration};
 use wattle_mesh_net::{Mesh, NodeView};
 use wattle_node_api::ApplyRequest;
 
-use super::{ApplyError, Deployer};
+use super::{ApplyError, Deployer, Signer};
 use crate::artifacts::ProviderFileError;
 
 /// The reason why the migrations of a provider can't be declared.
@@ -22,10 +24,23 @@ enum MigrationsRefused {
     #[error(transparent)]
     History(#[from] RewrittenMigration),
     #[error(transparent)]
+    Withdrawn(#[from] WithdrawnMigration),
+    #[error(transparent)]
     NewFile(#[from] MigrationSetError),
 }
 
 impl Deployer {
+    /// Writes an order about the migrations of a store.
+    pub(crate) async fn order_restore(
+        &self,
+        signer: &Signer,
+        order: &RestoreOrder,
+    ) -> Result<(), ApplyError> {
+        self.check_members_read(wire::RELEASE_0_4, "withdrawing a migration needs").await?;
+        let (key, body) = order.to_record();
+        self.put(signer, key, body).await
+    }
+
     /// Checks that the migrations of `app` are signed, and continue those that its databases may have.
     pub(super) async fn check_migrations(
         &self,
@@ -69,9 +84,14 @@ impl Deployer {
         if !self.is_dev {
             self.check_new_files(&provider, &files)?;
         }
-        let Some(mesh) = self.state.mesh().filter(|_| !request.new_stores) else { return Ok(()) };
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        let restores = Restores::of(mesh.records().iter());
+        restores.check_declare(&provider, app)?;
+        if request.new_stores {
+            return Ok(());
+        }
         let history = mesh.records().versions(&app.name);
-        let checked = check_history(app, name, &history, evidence(mesh, &provider));
+        let checked = check_history(app, name, &history, evidence(mesh, &provider), &restores);
         Ok(checked.map_err(RewrittenMigration)?)
     }
 

@@ -13,6 +13,7 @@ use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::KeyPage;
 use wattle_node_storage::state::KeySnapshot;
 use wattle_node_stores::ProviderAccess;
+use wattle_node_stores::data_access::{Pauses, RestorePoints};
 use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::replicas::ReplicaHost;
 
@@ -25,6 +26,14 @@ impl ProviderAccess for ProviderHost {
 
     fn each_side(&self) -> &Arc<EachSideHost> {
         &self.each_side
+    }
+
+    fn restore_points(&self) -> &RestorePoints {
+        &self.restore_points
+    }
+
+    fn pauses(&self) -> &Pauses {
+        &self.pauses
     }
 
     fn backends(&self) -> &Backends {

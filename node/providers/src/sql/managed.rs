@@ -6,6 +6,7 @@
 //! turns it into a transaction of the contract.
 
 use futures::future::BoxFuture;
+use wattle_contracts::id::Digest;
 use wattle_contracts::provider::{SqlControl, SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
 use super::{Databases, RowCollector, Transaction};
@@ -173,6 +174,10 @@ impl Transaction for ManagedTransaction {
             }
             _ => self.run(statement),
         }
+    }
+
+    fn fingerprint(&mut self) -> BoxFuture<'_, Result<Option<Digest>, SqlError>> {
+        self.inner.fingerprint()
     }
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {

@@ -1,6 +1,6 @@
 //! Applies the migrations of a provider to its databases. Each database lists those that it has in a table.
 
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{
     MigrationSet, SqlDialect, SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement, SqlValue,
 };
@@ -37,6 +37,44 @@ pub struct Migrator<'a> {
     pub provider: &'a ComponentId,
     /// The migrations that its databases are to have.
     pub migrations: &'a Migrations,
+    /// The paths and checksums of files that were corrected since. A database that has one does not run its correction.
+    pub kept: &'a [(String, String)],
+}
+
+/// Migrations that have run. Writers wait, and readers still see the state before them. Dropping it rolls them back.
+pub struct UncommittedMigrations {
+    /// The name of each database, its transaction, and its last file.
+    open: Vec<(String, Box<dyn Transaction>, Option<String>)>,
+    done: Vec<String>,
+}
+
+impl UncommittedMigrations {
+    /// Whether another task has applied all of them first.
+    pub fn is_empty(&self) -> bool {
+        self.done.is_empty()
+    }
+
+    /// The fingerprints that the migrated databases will have, if they are embedded ones.
+    pub async fn fingerprints(&mut self) -> Result<Vec<(String, Digest)>, SqlError> {
+        let mut all = Vec::new();
+        for (database, transaction, _) in &mut self.open {
+            all.extend(transaction.fingerprint().await?.map(|found| (database.clone(), found)));
+        }
+        Ok(all)
+    }
+
+    /// Commits them, and returns their paths.
+    pub async fn commit(self) -> Result<Vec<String>, SqlError> {
+        for (_, transaction, last) in self.open {
+            transaction.end(true).await.map_err(|error| {
+                SqlError::new(
+                    error.kind,
+                    format!("the commit of {}: {error}", last.unwrap_or_default()),
+                )
+            })?;
+        }
+        Ok(self.done)
+    }
 }
 
 /// The result of comparing databases with their migrations.
@@ -66,21 +104,21 @@ impl Migrator<'_> {
                 listed => (applied_of(listed?)?, true),
             };
             plan.is_fresh &= applied.is_empty();
-            if !Migration::pending(&applied, &wanted).map_err(conflict)?.is_empty() {
+            if !self.pending(applied, &wanted)?.is_empty() {
                 plan.behind.push((database.into(), has_table));
             }
         }
         Ok(plan)
     }
 
-    /// Applies the missing migrations, in one transaction for each database, and returns their paths. Nothing is committed
-    /// before all have run. Dropping the future rolls them back. `on_step` is given each file before it runs.
+    /// Runs the missing migrations, in one transaction for each database. Dropping the future rolls them back.
+    /// `on_step` is given each file before it runs.
     pub async fn apply(
         &self,
         plan: &MigrationPlan,
         files: &MigrationSet,
         on_step: &(dyn Fn(String) + Sync),
-    ) -> Result<Vec<String>, SqlError> {
+    ) -> Result<UncommittedMigrations, SqlError> {
         let (databases, all) = (Managed(self.databases), self.migrations.by_database());
         let (mut open, mut done) = (Vec::new(), Vec::new());
         for (database, has_table) in &plan.behind {
@@ -94,7 +132,7 @@ impl Migrator<'_> {
             }
             let applied = applied_of(transaction.run(self.list()).await?)?;
             let wanted = all.get(database.as_str()).map(Vec::as_slice).unwrap_or_default();
-            let pending = Migration::pending(&applied, wanted).map_err(conflict)?;
+            let pending = self.pending(applied, wanted)?;
             for (migration, count) in pending.iter().zip(1..) {
                 let path = &migration.path;
                 on_step(format!("{path} ({count} of {})", pending.len()));
@@ -105,17 +143,31 @@ impl Migrator<'_> {
                 })?;
                 done.push(path.clone());
             }
-            open.push((transaction, pending.last().map(|last| last.path.clone())));
+            open.push((
+                database.clone(),
+                transaction,
+                pending.last().map(|last| last.path.clone()),
+            ));
         }
-        for (transaction, last) in open {
-            transaction.end(true).await.map_err(|error| {
-                SqlError::new(
-                    error.kind,
-                    format!("the commit of {}: {error}", last.unwrap_or_default()),
-                )
-            })?;
+        Ok(UncommittedMigrations { open, done })
+    }
+
+    /// The `wanted` migrations that a database lacks if it has `applied` these.
+    fn pending<'w>(
+        &self,
+        mut applied: Vec<Migration>,
+        wanted: &'w [Migration],
+    ) -> Result<&'w [Migration], SqlError> {
+        for (old, new) in applied.iter_mut().zip(wanted) {
+            if self
+                .kept
+                .iter()
+                .any(|(path, checksum)| *path == new.path && *checksum == old.checksum)
+            {
+                old.checksum.clone_from(&new.checksum);
+            }
         }
-        Ok(done)
+        Migration::pending(&applied, wanted).map_err(conflict)
     }
 
     /// Every file begins in the same state, whether or not others have run in its transaction.

@@ -3,6 +3,7 @@
 mod applied;
 mod check;
 mod checksums;
+pub(super) mod compare;
 mod compiled;
 mod connection;
 mod copy;
@@ -33,7 +34,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_node_storage::state::StoreGate;
 
@@ -216,6 +217,16 @@ impl Databases for SqliteDatabases {
         })
     }
 
+    fn hold_writers<'a>(
+        &'a self,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn Send>, SqlError>> {
+        Box::pin(async move {
+            let turn = self.pool(database)?.enter()?.writer().await?;
+            Ok(Box::new(turn) as Box<dyn Send>)
+        })
+    }
+
     fn names(&self) -> Option<Vec<String>> {
         snapshot::names_in(&self.files).ok()
     }
@@ -247,6 +258,21 @@ impl Transaction for SqliteTransaction {
 
     fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(self.work(move |connection| statement::try_run(connection, &statement)))
+    }
+
+    fn fingerprint(&mut self) -> BoxFuture<'_, Result<Option<Digest>, SqlError>> {
+        Box::pin(async move {
+            let read = |connection: &Guarded| {
+                // A savepoint makes full-text indexes write what they have buffered.
+                connection
+                    .run("SAVEPOINT wattle_flush; RELEASE wattle_flush")
+                    .and_then(|()| connection.as_node(compare::fingerprint))
+                    .map_err(statement::explain)
+            };
+            let (fingerprint, connection) = self.take()?.work(read).await?;
+            self.0 = Some(connection);
+            Ok(Some(fingerprint))
+        })
     }
 
     fn end(mut self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {

@@ -12,8 +12,10 @@ use wattle_node_local::data_dir::{
     BACKUP, DOWNLOADS, PROCESSES, PROGRAM, make_private_folder, open_private,
 };
 
+use crate::data_access::RestorePoints;
+
 /// Names in a data folder that belong to a running node, are regenerated, are damaged, or can't be copied consistently.
-const LEFT_OUT: [&str; 9] = [
+const LEFT_OUT: [&str; 10] = [
     "state.redb.damaged",
     "lock.next",
     "api.sock",
@@ -23,6 +25,7 @@ const LEFT_OUT: [&str; 9] = [
     PROGRAM,
     BACKUP,
     crate::followers::FOLDER,
+    RestorePoints::FOLDER,
 ];
 
 /// Names that file systems and desktops create on an empty disk.

@@ -70,6 +70,7 @@ impl OperatorBucket {
         action: &KeyValueAction,
         cursor: Option<u64>,
     ) -> Result<(Vec<DataLine>, Option<u64>), String> {
+        let _pass = self.providers.pauses().pass(&self.store, true).await;
         let operation = match action {
             KeyValueAction::Get(key) => Op::Get(key.clone()),
             KeyValueAction::Put(key, value) => Op::Set(key.clone(), value.0.clone()),

@@ -4,6 +4,7 @@
 
 mod dump;
 pub(super) mod format;
+pub(super) mod going_back;
 mod import;
 mod load;
 mod uploads;

@@ -32,9 +32,15 @@ async fn migrate(
     let files = files.iter().map(|(path, text)| (*path, text.as_bytes()));
     let files = MigrationSet::of_files(files, dialect).unwrap();
     let migrations = &Migrations { digest: Digest::of(b""), files: files.checksums() };
-    let migrator =
-        Migrator { databases, dialect, provider: &"shop/orders".parse().unwrap(), migrations };
-    let applied = async { migrator.apply(&migrator.plan().await?, &files, &|_| {}).await };
+    let migrator = Migrator {
+        databases,
+        dialect,
+        provider: &"shop/orders".parse().unwrap(),
+        migrations,
+        kept: &[],
+    };
+    let applied =
+        async { migrator.apply(&migrator.plan().await?, &files, &|_| {}).await?.commit().await };
     applied.await.map_err(|error| error.why)
 }
 

@@ -51,10 +51,11 @@ impl SimulatedSql {
             dialect: SqlDialect::Sqlite,
             provider,
             migrations,
+            kept: &[],
         };
         let plan = migrator.plan().await?;
         *is_fresh = plan.is_fresh;
-        migrator.apply(&plan, files, &|_| {}).await.map(drop)
+        migrator.apply(&plan, files, &|_| {}).await?.commit().await.map(drop)
     }
 
     async fn handle(

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
+use wattle_contracts::record::RestoreOrder;
 use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove, RecordDeletion, StoresQuery};
 use wattle_node_base::change_error::ChangeError;
 use wattle_node_stores::admin::StoreAdmin;
@@ -66,6 +67,20 @@ pub(super) async fn record_deletion(
     };
     let plan = deployer.record_deletion(&signer, &store, &request).await;
     plan.map_or_else(|error| apply_failure(&error), |plan| Json(plan).into_response())
+}
+
+pub(super) async fn order_restore(
+    State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
+    path: Path<(String, String)>,
+    request: Result<Json<RestoreOrder>, JsonRejection>,
+) -> Response {
+    let order = match asked(path, request) {
+        Ok((store, order)) => RestoreOrder { store, ..order },
+        Err(refused) => return *refused,
+    };
+    let written = deployer.order_restore(&signer, &order).await;
+    written.map_or_else(|error| apply_failure(&error), |()| Json(order).into_response())
 }
 
 /// Extracts the store from the path, and the request from the body.

@@ -9,9 +9,10 @@ use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlDialect, SqlError, SqlErrorKind};
-use wattle_contracts::record::{Backend, Migrations, Version};
+use wattle_contracts::record::{Backend, Migrations, StoreInstance, Version};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::migrations::{Schema, retry_delay};
+use wattle_mesh_core::restores::Restores;
 use wattle_node_providers::sql::{Databases, Migrator, open_databases};
 
 use crate::artifacts::ProviderFileError;
@@ -173,10 +174,13 @@ impl JobTask {
         let dialect =
             SqlDialect::of(backend).ok_or_else(|| refused(ProviderFileError::NoDialect))?;
         let databases = open_databases(&**host, provider, backend).await?;
-        let migrator = Migrator { databases: &*databases, dialect, provider, migrations };
+        let instance = self.instance();
+        let kept = &self.restores().kept_files(&instance);
+        let migrator = Migrator { databases: &*databases, dialect, provider, migrations, kept };
         let plan = migrator.plan().await?;
         *is_fresh = plan.is_fresh;
         if !plan.is_complete() {
+            self.check_not_withdrawn(&instance)?;
             let fetching = |step| JobState::Fetching { step, is_fresh: plan.is_fresh };
             let is_first = !matches!(*state.borrow(), JobState::Fetching { .. });
             if is_first && !host.loader.artifacts().holds(migrations.digest) {
@@ -190,12 +194,61 @@ impl JobTask {
                     files => files.map_err(refused)?,
                 };
             let on_step = |step| _ = state.send_replace(JobState::Running(step));
-            for path in migrator.apply(&plan, &files, &on_step).await? {
+            let mut uncommitted = migrator.apply(&plan, &files, &on_step).await?;
+            let migrated = uncommitted.fingerprints().await?;
+            if !uncommitted.is_empty() && !migrated.is_empty() {
+                on_step("keeping a restore point".into());
+                self.keep_point(&instance, &*databases, migrated).await;
+            }
+            // An order may have arrived meanwhile. One that arrives later finds the migrations committed.
+            self.check_not_withdrawn(&instance)?;
+            for path in uncommitted.commit().await? {
                 tracing::info!(%provider, file = path, "applied a migration");
                 self.log("info", &format!("applied {path}"));
             }
         }
         Ok(JobState::Applied(Arc::downgrade(&databases)))
+    }
+
+    /// Keeps the state before the migrations. They go ahead without that, since they may be what frees a full disk.
+    async fn keep_point(
+        &self,
+        instance: &StoreInstance,
+        databases: &dyn Databases,
+        migrated: Vec<(String, Digest)>,
+    ) {
+        let incarnation = self.host.state.data_incarnation(instance);
+        let points = &self.host.restore_points;
+        let kept =
+            points.before_migration((instance, incarnation), databases, &self.migrations, migrated);
+        if let Err(error) = kept.await {
+            let why =
+                format!("these migrations can't be undone, for lack of a restore point: {error:#}");
+            tracing::warn!(provider = %self.provider, "{why}");
+            self.log("warn", &why);
+        }
+    }
+
+    fn check_not_withdrawn(&self, instance: &StoreInstance) -> Result<(), SqlError> {
+        let checked = self.restores().check_run(instance, &self.migrations.files);
+        checked.map_err(|why| SqlError::new(SqlErrorKind::Refused, why.to_string()))
+    }
+
+    fn restores(&self) -> Restores {
+        self.host.state.mesh().map(|mesh| Restores::of(mesh.records().iter())).unwrap_or_default()
+    }
+
+    /// The provider at this node's site. It may be external, or not in force yet.
+    fn instance(&self) -> StoreInstance {
+        let store = &self.provider;
+        let declared = || {
+            let desired = self.host.state.published();
+            let schema = Schema { backend: &self.backend, migrations: &self.migrations };
+            let (_, spec) = Schema::find(&desired, store, schema.id())?;
+            StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels())
+        };
+        let found = self.host.state.own_instance(store).or_else(declared);
+        found.unwrap_or_else(|| StoreInstance { store: store.clone(), site: None })
     }
 
     /// Adds a line to the provider's log.

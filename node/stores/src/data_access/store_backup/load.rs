@@ -21,10 +21,22 @@ use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
 pub(super) async fn load(
     store: &ServedStore,
     uploads: &Uploads,
+    backup: Section,
+    replace: bool,
+) -> Result<u64> {
+    load_into(store, store.open().await?, None, uploads, backup, replace).await
+}
+
+/// Like [`load`], for a store that is open. If its `known` databases are given, it does not empty any that is newer.
+pub(super) async fn load_into(
+    store: &ServedStore,
+    contents: Contents,
+    known: Option<&BTreeSet<String>>,
+    uploads: &Uploads,
     mut backup: Section,
     replace: bool,
 ) -> Result<u64> {
-    let (head, contents) = (backup.head()?, store.open().await?);
+    let head = backup.head()?;
     ensure!(
         head.contract == store.contract,
         "the file is a backup of `{}` ({}), but `{}` provides {}",
@@ -40,7 +52,7 @@ pub(super) async fn load(
         ensure_empty(store, &contents).await?;
     }
     let written = async {
-        clear(store, &contents, &parts, uploads).await?;
+        clear(store, &contents, &parts, known, uploads).await?;
         // A database is copied as a whole first.
         let at_once = if matches!(contents, Contents::Databases(_)) { 1 } else { CONCURRENCY };
         let writes = backup
@@ -55,7 +67,7 @@ pub(super) async fn load(
     }
     written.map_err(|error| {
         anyhow!(
-            "{error:#}; `{0}` may have only a part of the backup now: restore it again with --replace. If the store is \
+            "{error:#}; `{0}` may have only a part of the backup now: repeat the restore, with --replace for a file. If the store is \
              damaged, first run: wattle store repair {0}",
             store.id
         )
@@ -148,6 +160,7 @@ async fn clear(
     store: &ServedStore,
     contents: &Contents,
     parts: &BTreeSet<String>,
+    known: Option<&BTreeSet<String>>,
     uploads: &Uploads,
 ) -> Result<()> {
     match contents {
@@ -172,7 +185,7 @@ async fn clear(
         }
         Contents::Databases(all) => {
             for name in names_of(&**all)? {
-                if !parts.contains(&name) {
+                if !parts.contains(&name) && known.is_none_or(|known| known.contains(&name)) {
                     import(store, &**all, uploads, &name, None).await?;
                 }
             }

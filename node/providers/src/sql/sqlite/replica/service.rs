@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, Shared};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_node_storage::state::GatePass;
 
@@ -146,6 +146,16 @@ impl Databases for LeaderDatabases {
         Box::pin(self.alone(self.local.import_file(database, import)))
     }
 
+    fn hold_writers<'a>(
+        &'a self,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn Send>, SqlError>> {
+        Box::pin(async move {
+            let pass = self.hold()?;
+            Ok(Box::new((self.local.hold_writers(database).await?, pass)) as Box<dyn Send>)
+        })
+    }
+
     fn names(&self) -> Option<Vec<String>> {
         self.local.names()
     }
@@ -172,6 +182,10 @@ impl Transaction for LeaderTransaction {
 
     fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(while_leading(&self.lead, self.snapshot.clone(), self.local.try_run(statement)))
+    }
+
+    fn fingerprint(&mut self) -> BoxFuture<'_, Result<Option<Digest>, SqlError>> {
+        self.local.fingerprint()
     }
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {

@@ -1,0 +1,32 @@
+//! Going back to a restore point. An order is declared with `POST /v1/stores/APP/STORE/restore`.
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::Digest;
+use wattle_contracts::record::RestoreOrder;
+
+/// The question whose arguments are a [`GoBack`]. Its response has a [`DataLine::Restore`](crate::DataLine::Restore).
+pub const GO_BACK_QUESTION: &str = "go-back";
+
+/// A request to the node that serves a store.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GoBack {
+    /// Previews an order that is not declared yet.
+    PreviewOrder(Box<RestoreOrder>),
+    /// Previews the undo of the last restore, unless an order has made that.
+    PreviewUndo,
+    /// Keeps an uploaded backup as a restore point, and previews going back to it.
+    PreviewUpload {
+        /// The id of the upload.
+        upload: u64,
+        /// The digest of all its bytes.
+        digest: Digest,
+    },
+    /// Goes back, if the data is still that of a preview.
+    Confirm {
+        /// The preview's point.
+        point: u64,
+        /// The preview's token.
+        token: Digest,
+    },
+}

@@ -1,0 +1,271 @@
+//! Undoing and correcting migrations from the office, at shops and on a ship.
+
+use std::fs;
+
+use wattle_tests::command::Answer;
+use wattle_tests::manifest::ManifestText;
+use wattle_tests::node::meet;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode, Up};
+
+use super::{Gap, node_of};
+
+const STORE: &str = "guestbook/guests";
+const INIT: &str = "CREATE TABLE guests (name text PRIMARY KEY, times integer NOT NULL);\n\
+                    CREATE VIRTUAL TABLE notes USING fts5(text);\n\
+                    INSERT INTO guests VALUES ('anna', 10);\n";
+const HARMFUL: &str = "UPDATE guests SET times = 0; INSERT INTO notes VALUES ('reset');";
+const DOUBLE: &str = "UPDATE guests SET times = times * 2;";
+
+const PER_SITE: &str = "per = \"cell\"\non = { role = \"till\" }";
+
+/// A till that finds the office.
+fn till(mesh: &TestMesh, cell: &str, name: &str) -> Up {
+    let neighbours = mesh.folder().join("nodes-of-hq");
+    let discovery = ["--no-mdns".as_ref(), "--host-directory".as_ref(), neighbours.as_os_str()];
+    mesh.node(name)
+        .label("cell", cell)
+        .label("role", "till")
+        .args(["--name", name])
+        .discovery(discovery)
+}
+
+async fn office_and_ship() -> Gap {
+    let mesh = TestMesh::new().await;
+    let ship = node_of(&mesh, "ship", "ship").label("role", "till");
+    let [office, ship] = Up::start_all([node_of(&mesh, "hq", "office"), ship]).await;
+    office.verb(["bundle", "offline", "ship"]).await.ok();
+    let stick = mesh.folder().join("stick");
+    fs::create_dir(&stick).unwrap();
+    let gap = Gap { office, ship, stick, mesh };
+    gap.trip().await;
+    gap
+}
+
+/// Applies the guestbook with these migrations, and with `more` settings of its store.
+async fn deploy(gap: &Gap, files: &[&str], more: &str) -> Answer {
+    let folder = gap.mesh.folder().join("sql");
+    _ = fs::remove_dir_all(&folder);
+    _ = fs::remove_file(gap.mesh.folder().join("sql.sig"));
+    fs::create_dir(&folder).unwrap();
+    for (text, number) in files.iter().zip(1..) {
+        fs::write(folder.join(format!("00{number}_step.sql")), text).unwrap();
+    }
+    gap.mesh.publisher().sign_beside(&folder).await;
+    let text = ManifestText::of_example("guestbook")
+        .with("[component.guestbook]", &format!("[component.guestbook]\n{PER_SITE}"))
+        .with(
+            "[provider.guests]",
+            &format!("[provider.guests]\n{PER_SITE}\nmigrations = \"sql\"\n{more}"),
+        );
+    gap.office.apply(&text.write(&gap.mesh, "app.toml").await).await
+}
+
+async fn restore(node: &TestNode, flags: &str) -> Answer {
+    node.verb(["store", "restore", STORE].into_iter().chain(flags.split(' '))).await
+}
+
+async fn sign(node: &TestNode, name: &str) {
+    node.call("guestbook/guestbook", "sign", &format!("\"{name}\"")).await.unwrap();
+}
+
+/// Waits until the app at the site of `node` lists these guests.
+async fn has(node: &TestNode, guests: &[(&str, u32)]) {
+    let expected = format!("ok({guests:?})");
+    eventually(&format!("{} lists {expected}", node.name()), PATIENCE, async || {
+        let found = node.call("guestbook/guestbook", "guests", "").await;
+        holds(found.as_ref().ok() == Some(&expected), found)
+    })
+    .await;
+}
+
+async fn has_points(node: &TestNode, count: usize) {
+    eventually("the node has the restore points", PATIENCE, async || {
+        let all = fs::read_dir(node.data().join("restore-points")).into_iter().flatten().flatten();
+        let found =
+            all.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).count();
+        holds(found == count, found)
+    })
+    .await;
+}
+
+/// Carries the stick until the office's status of the ship has `part`, and the ship runs `version`.
+async fn hear(gap: &Gap, version: u64, part: &str) {
+    eventually(&format!("the ship runs {version}, with `{part}`"), PATIENCE * 2, async || {
+        gap.trip().await;
+        let status = gap.office.verb(["status", "guestbook", "--cell", "ship", "--json"]).await;
+        let json: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
+        let runs = json["health"]["sites"][0]["versions"] == serde_json::json!([version]);
+        holds(runs && status.stdout.contains(part), status)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_command_undoes_a_migration_at_all_shops_and_a_ship_that_has_sold_since_waits() {
+    const REPLICAS: &str = "replicas = 3";
+    let gap = office_and_ship().await;
+    let Gap { office, ship, mesh, .. } = &gap;
+    let mut north = Up::start_all(["a", "b", "c"].map(|name| till(mesh, "north", name))).await;
+    let [south] = Up::start_all([till(mesh, "south", "south")]).await;
+    office.sees(&[&north[0], &north[1], &north[2], &south], PATIENCE).await;
+    deploy(&gap, &[INIT], REPLICAS).await.ok();
+    hear(&gap, 1, "").await;
+    deploy(&gap, &[INIT, HARMFUL], REPLICAS).await.ok();
+    hear(&gap, 2, "").await;
+    sign(ship, "bo").await;
+    sign(&south, "cy").await;
+
+    // The node that has taken the point fails.
+    for node in &north {
+        has_points(node, 2).await;
+    }
+    north.sort_by_key(|node| node.process().log().contains("002_step.sql"));
+    north[2].kill();
+    has(&north[0], &[("anna", 0)]).await;
+
+    let preview = eventually("both shops are previewed", PATIENCE, async || {
+        let preview = restore(office, "--before-version 2 --all-sites").await;
+        if preview.stdout.matches("back to").count() == 2 {
+            Ok(preview)
+        } else {
+            Err(preview.stdout)
+        }
+    })
+    .await;
+    for part in ["table guests: 1 row added, 1 row changed", "after which nothing was written"] {
+        assert!(preview.stdout.contains(part), "{preview:?}");
+    }
+    assert!(preview.refused().contains("add --yes"));
+    let undone = restore(office, "--before-version 2 --all-sites --yes").await;
+    assert!(undone.stderr.contains("has not gone back at 1 of 3 sites"), "{undone:?}");
+    has(&north[0], &[("anna", 10)]).await;
+    has(&south, &[("anna", 10)]).await;
+    assert!(deploy(&gap, &[INIT, HARMFUL], REPLICAS).await.refused().contains("was withdrawn"));
+
+    // The undo is undone, which brings a discarded sale back, and is then made again.
+    restore(office, "--undo --site south --yes").await.ok();
+    has(&south, &[("cy", 1), ("anna", 0)]).await;
+    restore(office, "--undo --site south --yes").await.ok();
+    has(&south, &[("anna", 10)]).await;
+
+    // The shops get a correction. The former leader does not repeat the order.
+    sign(&north[0], "di").await;
+    north[2].restart().await;
+    deploy(&gap, &[INIT, DOUBLE], REPLICAS).await.ok();
+    has(&north[2], &[("anna", 20), ("di", 2)]).await;
+
+    // A confirmation covers only what the office has seen.
+    let confirm = "--site cell=ship --before-version 2";
+    hear(&gap, 2, confirm).await;
+    sign(ship, "ed").await;
+    let sent = restore(office, &format!("{confirm} --yes")).await;
+    assert!(sent.code == Some(1) && sent.stdout.contains("guests: 1 row added"), "{sent:?}");
+    hear(&gap, 2, confirm).await;
+    has(ship, &[("bo", 1), ("ed", 1), ("anna", 0)]).await;
+    let sent = restore(office, &format!("{confirm} --yes")).await;
+    assert!(sent.stdout.contains("guests: 2 rows added"), "{sent:?}");
+    hear(&gap, 6, "").await;
+    has(ship, &[("anna", 20)]).await;
+    let status = office.verb(["status", "guestbook"]).await.ok();
+    assert!(!status.contains("unfinished restores"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_their_store() {
+    const UNIQUE: &str = "CREATE UNIQUE INDEX once ON guests (lower(name));";
+    let gap = office_and_ship().await;
+    let Gap { office, ship, mesh, .. } = &gap;
+    let [old] = Up::start_all([till(mesh, "north", "old")]).await;
+    meet(&[office, &old], PATIENCE).await;
+    deploy(&gap, &[INIT], "").await.ok();
+    hear(&gap, 1, "").await;
+    has(ship, &[("anna", 10)]).await;
+    sign(ship, "Anna").await;
+    deploy(&gap, &[INIT, UNIQUE], "").await.ok();
+    hear(&gap, 1, "UNIQUE constraint failed").await;
+    sign(&old, "Bo").await;
+
+    // Only the ship runs the corrected file.
+    let corrected = format!("DELETE FROM guests WHERE name != lower(name); {UNIQUE}");
+    assert!(deploy(&gap, &[INIT, &corrected], "").await.refused().contains("was edited"));
+    restore(office, "--before-version 2 --all-sites --keep-data --yes").await.ok();
+    deploy(&gap, &[INIT, &corrected], "").await.ok();
+    hear(&gap, 3, "").await;
+    has(ship, &[("anna", 10)]).await;
+    has(&old, &[("anna", 10), ("Bo", 1)]).await;
+
+    // A new home can go back, and a ship without new writes needs no confirmation.
+    deploy(&gap, &[INIT, &corrected, HARMFUL], "").await.ok();
+    hear(&gap, 4, "").await;
+    let [new] = Up::start_all([till(mesh, "north", "new")]).await;
+    meet(&[office, &old, &new], PATIENCE).await;
+    office.verb(["store", "mv", STORE, "--to", "new"]).await.ok();
+    has_points(&new, 3).await;
+    restore(office, "--before-version 4 --all-sites --yes").await.refused();
+    has(&new, &[("anna", 10), ("Bo", 1)]).await;
+    hear(&gap, 5, "").await;
+    has(ship, &[("anna", 10)]).await;
+
+    office.verb(["app", "rm", "guestbook"]).await.ok();
+    office.verb(["store", "rm", STORE, "--cell", "north", "--yes"]).await.ok();
+    has_points(&old, 0).await;
+    has_points(&new, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stores_go_back_to_a_time_and_no_write_is_discarded_unseen() {
+    let mesh = TestMesh::new().await;
+    let [office, shop] =
+        Up::start_all([node_of(&mesh, "hq", "office"), till(&mesh, "north", "shop")]).await;
+    meet(&[&office, &shop], PATIENCE).await;
+    let kept = format!("{PER_SITE}\nhistory = {{ on = {{ cell = \"hq\" }} }}\n");
+    let manifest = format!(
+        "app = \"guestbook\"\n[provider.guests]\ncontract = \"wattle:sql\"\n{kept}\
+         [provider.keys]\ncontract = \"wasi:keyvalue\"\n{kept}"
+    );
+    office.apply(&mesh.write("app.toml", manifest)).await.ok();
+    let run = async |line: &str| {
+        eventually(line, PATIENCE, async || {
+            let answer = office.verb(line.split(' ')).await;
+            if answer.code == Some(0) { Ok(answer.stdout) } else { Err(answer.stderr) }
+        })
+        .await
+    };
+    run("kv put guestbook/keys tea 3").await;
+    run("sql guestbook/guests VALUES(1)").await;
+    office.verb(["sql", STORE, INIT]).await.ok();
+    run("store history guestbook/keys --verify").await;
+    run("store history guestbook/guests --verify").await;
+    let then = jiff::Timestamp::now();
+
+    run("kv rm guestbook/keys tea").await;
+    run("kv put guestbook/keys milk 2").await;
+    let shown = run(&format!("store restore guestbook/keys --at {then} --yes")).await;
+    assert!(shown.contains("1 key added, 1 key deleted"), "{shown}");
+    assert_eq!(run("kv ls guestbook/keys").await, "tea\n");
+    run("store restore guestbook/keys --undo --yes").await;
+    assert_eq!(run("kv ls guestbook/keys").await, "milk\n");
+
+    // Each acknowledged sale is in the store at the end, or was in the preview of a restore that succeeded.
+    assert!(restore(&office, "--undo --yes").await.refused().contains("no restore to undo"));
+    let mut discarded = 0;
+    let flags = format!("--at {then} --all-sites --yes");
+    for round in 0..12 {
+        let sale = async {
+            tokio::time::sleep(std::time::Duration::from_millis(round * round * 4)).await;
+            shop.verb(["sql", STORE, &format!("INSERT INTO guests VALUES ('{round}', 1)")])
+                .await
+                .ok();
+        };
+        let (answer, ()) = tokio::join!(restore(&office, &flags), sale);
+        if answer.code != Some(0) {
+            assert!(answer.stdout.contains("newer writes"), "{answer:?}");
+        } else if let Some((_, rows)) = answer.stdout.split_once("table guests: ") {
+            discarded += rows.split(' ').next().unwrap().parse::<u32>().unwrap();
+        }
+    }
+    let left =
+        office.verb(["sql", STORE, "SELECT count(*) AS n FROM guests WHERE times = 1"]).await;
+    assert_eq!(left.ok(), format!("n\n{}\n", 12 - discarded));
+}
