@@ -13,12 +13,12 @@
 
 mod points;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{
-    App, Hlc, Record, RestoreAction, RestoreOrder, RestorePreview, RestoreReport, RestoreReports,
-    RestoreState, StoreInstance,
+    App, Hlc, Migration, Record, RecordKey, RestoreAction, RestoreOrder, RestorePreview,
+    RestoreReport, RestoreReports, RestoreState, StoreInstance,
 };
 
 pub use self::points::{PointCause, RestorePoint};
@@ -65,6 +65,11 @@ impl Restores {
         let Some(reports) = RestoreReports::of(record) else { return false };
         self.reports.insert(record.version.writer, (record.version.at, reports.stores));
         true
+    }
+
+    /// Forgets the order of `key`, if there is one, because its record is gone.
+    pub fn remove(&mut self, key: &RecordKey) {
+        self.orders.retain(|_, order| order.to_record().0 != *key);
     }
 
     /// All orders, oldest first.
@@ -131,7 +136,13 @@ impl Restores {
         points: &'p [RestorePoint],
     ) -> Result<&'p RestorePoint, RestoreState> {
         let is_wanted = order.action == RestoreAction::Reinstate;
-        if order.action == RestoreAction::KeepData || order.is_among(applied) == is_wanted {
+        // A crash may have left only some of the databases restored.
+        let is_as_ordered = if is_wanted {
+            count_among(order, applied) == order.files.len()
+        } else {
+            !order.is_among(applied)
+        };
+        if order.action == RestoreAction::KeepData || is_as_ordered {
             return Err(RestoreState::Unneeded);
         }
 
@@ -145,7 +156,11 @@ impl Restores {
                 && earlier.files == order.files
                 && self.state(earlier, instance) == Some(&RestoreState::Restored)
         });
-        match fitting.max_by_key(|point| point.id) {
+        // For the same reason, or after a failed version, a point may have some of the files.
+        let wanted_files = if is_wanted { order.files.len() } else { 0 };
+        match fitting
+            .max_by_key(|point| (count_among(order, &point.files) == wanted_files, point.id))
+        {
             Some(point) => Ok(point),
             // It never had the migrations, and runs them with the update.
             None if is_wanted && !has_gone_back => Err(RestoreState::Unneeded),
@@ -155,10 +170,16 @@ impl Restores {
 
     /// Whether the site of a node with `labels` must keep its version of `app`, because its data has yet to go back.
     pub fn holds_version(&self, app: &App, labels: &Labels) -> bool {
-        self.instances(app, labels).iter().any(|instance| {
-            let mut states = self.open(instance).into_iter().map(|one| self.state(one, instance));
-            states.any(|state| state != Some(&RestoreState::NoStore))
-        })
+        self.awaited(app, labels) > 0
+    }
+
+    /// The number of orders that the site of a node with `labels` has to carry out before it may take the version `app`.
+    pub fn awaited(&self, app: &App, labels: &Labels) -> usize {
+        let count = |instance: &StoreInstance| {
+            let open = self.open(instance).into_iter().filter(|order| fits(order, app));
+            open.filter(|order| self.state(order, instance) != Some(&RestoreState::NoStore)).count()
+        };
+        self.instances(app, labels).iter().map(count).sum()
     }
 
     /// Whether the version `app` has migrations that are withdrawn at the site of a node with `labels`.
@@ -184,17 +205,24 @@ impl Restores {
             let mut later = self.orders().filter(|one| one.store == *store && one.id > order.id);
             later.any(|one| one.files == order.files && one.action == RestoreAction::Reinstate)
         };
-        refuse(self.for_all_sites(store).into_iter().find(|order| {
-            order.action == RestoreAction::Withdraw
-                && order.is_declared_by(app)
-                && !is_reinstated(order)
-        }))
+        refuse(self.orders().filter(|order| order.store == *store && order.site.is_none()).find(
+            |order| {
+                order.action == RestoreAction::Withdraw
+                    && order.is_declared_by(app)
+                    && !is_reinstated(order)
+            },
+        ))
     }
 
-    /// Whether a new version may differ from the migrations that the version `app` has for `store`.
-    pub fn may_correct(&self, store: &ComponentId, app: &App) -> bool {
-        let mut orders = self.for_all_sites(store).into_iter();
-        orders.any(|order| order.action != RestoreAction::Reinstate && order.is_declared_by(app))
+    /// Whether the version `next` may differ from the migrations that the version `app` has for `store`.
+    pub fn may_correct(&self, store: &ComponentId, app: &App, next: &App) -> bool {
+        let mut orders =
+            self.standing(&StoreInstance { store: store.clone(), site: None }).into_iter();
+        orders.any(|order| {
+            order.action != RestoreAction::Reinstate
+                && order.is_declared_by(app)
+                && !order.is_declared_by(next)
+        })
     }
 
     /// The paths and checksums of the files that `instance` keeps in place of their corrections.
@@ -204,12 +232,8 @@ impl Restores {
         kept.flat_map(|order| order.files.clone()).collect()
     }
 
-    fn for_all_sites(&self, store: &ComponentId) -> Vec<&RestoreOrder> {
-        self.standing(&StoreInstance { store: store.clone(), site: None })
-    }
-
     /// The per-site stores of `app` that have orders, as a node with `labels` uses them.
-    fn instances(&self, app: &App, labels: &Labels) -> Vec<StoreInstance> {
+    fn instances(&self, app: &App, labels: &Labels) -> BTreeSet<StoreInstance> {
         let instance = |order: &RestoreOrder| {
             let per = app.providers.get(&order.store.name)?.per.as_deref()?;
             StoreInstance::of(order.store.clone(), Some(per), labels)
@@ -219,13 +243,23 @@ impl Restores {
 }
 
 /// Whether `order` may discard what `preview` lists. No write may happen between the preview and the replacement.
-pub fn may_discard(order: &RestoreOrder, preview: &RestorePreview) -> bool {
-    !preview.has_writes || order.confirmed.contains(&preview.token)
+///
+/// Unless it `is_alone` among the [awaited](Restores::awaited) orders, it needs a confirmation: another one may keep the site
+/// at a version that does not fit the restored data.
+pub fn may_discard(order: &RestoreOrder, preview: &RestorePreview, is_alone: bool) -> bool {
+    (is_alone && !preview.has_writes) || order.confirmed.contains(&preview.token)
 }
 
 /// Whether the `declared` version of the app fits the data that `order` leads to.
 pub fn fits(order: &RestoreOrder, declared: &App) -> bool {
     order.is_declared_by(declared) == (order.action == RestoreAction::Reinstate)
+}
+
+/// The number of the migrations of `order` that `files` include.
+fn count_among(order: &RestoreOrder, files: &BTreeMap<String, String>) -> usize {
+    let known: BTreeSet<_> =
+        files.iter().map(|(path, sum)| (Migration::place(path), sum)).collect();
+    order.files.iter().filter(|(path, sum)| known.contains(&(Migration::place(path), *sum))).count()
 }
 
 fn refuse(order: Option<&RestoreOrder>) -> Result<(), WithdrawnMigration> {

@@ -45,8 +45,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, PilotVerdicts, ProviderSpec, Record, SiteClosing, SiteRecord as _,
-    Update, UpdateVerdict, UpdateVerdicts,
+    App, ComponentSpec, Hlc, PilotVerdicts, ProviderSpec, Record, RecordKey, SiteClosing,
+    SiteRecord as _, Update, UpdateVerdict, UpdateVerdicts,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -269,6 +269,11 @@ impl Rollouts {
             self.handle_verdicts(node, report);
             self.verdicts.pilots.remove(&node);
         }
+    }
+
+    /// Forgets an order to restore a store, if `key` is that of one, because its record is gone.
+    pub fn handle_removed(&mut self, key: &RecordKey) {
+        self.restores.remove(key);
     }
 
     /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a

@@ -49,7 +49,8 @@ impl Updates {
                 read.insert(record.key.clone(), record.version);
             }
         }
-        for (_, version) in read.extract_if(.., |key, _| records.get(key).is_none()) {
+        for (key, version) in read.extract_if(.., |key, _| records.get(key).is_none()) {
+            rollouts.handle_removed(&key);
             rollouts.handle_forgotten(version.writer);
         }
     }

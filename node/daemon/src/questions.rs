@@ -358,6 +358,7 @@ fn acts_on_declaration(question: &Question) -> bool {
         | BACKUP_STORE_QUESTION
         | CONTINUE_STORE_QUESTION
         | IMPORT_STORE_QUESTION
+        | GO_BACK_QUESTION
         | KEY_VALUE_QUESTION
         | READ_ONLY_SQL_QUESTION
         | SQL_QUESTION

@@ -90,10 +90,9 @@ pub fn check_versions(
         matches!(kind, Some(ProviderKind::Backend(backend)) if backend.name == schema.backend.name)
     };
     let store = ComponentId::new(next.name.clone(), provider.clone());
-    let applied = versions
-        .iter()
-        .take_while(is_continuous)
-        .filter(|(app, may_be_applied)| *may_be_applied && !restores.may_correct(&store, app));
+    let applied = versions.iter().take_while(is_continuous).filter(|(app, may_be_applied)| {
+        *may_be_applied && !restores.may_correct(&store, app, next)
+    });
     let applied: Vec<&Migrations> =
         applied.filter_map(|(app, _)| Some(Schema::in_app(app, provider)?.migrations)).collect();
     // The last files may be missing in a revert, and in changes to the version that was reverted to.

@@ -74,10 +74,16 @@ impl RestorePoint {
     pub fn is_obsolete(&self, all: &[Self], now: UnixMillis, has_open_order: bool) -> bool {
         let alike =
             all.iter().filter(|one| one.instance == self.instance && one.cause == self.cause);
-        let newer = alike.filter(|one| one.id > self.id).count();
-        if self.cause == PointCause::Upload {
-            return newer > 0 || self.taken_at.plus(KEEP_UPLOAD) < now;
+        let newer: Vec<_> = alike.filter(|one| one.id > self.id).collect();
+        // Migrations whose commit fails are tried again, which must not displace the points of others.
+        let is_repeated =
+            |one: &&Self| one.files == self.files && one.files_after == self.files_after;
+        if self.cause == PointCause::Migration && newer.iter().any(is_repeated) {
+            return true;
         }
-        newer >= MAX_POINTS || (!has_open_order && self.taken_at.plus(KEEP) < now)
+        if self.cause == PointCause::Upload {
+            return !newer.is_empty() || self.taken_at.plus(KEEP_UPLOAD) < now;
+        }
+        newer.len() >= MAX_POINTS || (!has_open_order && self.taken_at.plus(KEEP) < now)
     }
 }

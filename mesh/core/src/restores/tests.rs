@@ -84,7 +84,7 @@ impl Site {
     fn execute(&mut self, now: u64, leader: u8, crashes: bool) {
         let Some(order) = self.restores.open(&instance()).pop().cloned() else { return };
         let state = match self.preview(&order) {
-            Ok(preview) if may_discard(&order, &preview) => {
+            Ok(preview) if may_discard(&order, &preview, true) => {
                 assert!(self.executed.insert(order.id), "an order was executed twice");
                 self.change(now, PointCause::Order, self.snapshots[&preview.point].clone());
                 assert_eq!(self.data.is_migrated, order.action == RestoreAction::Reinstate);

@@ -116,7 +116,8 @@ impl Rollouts {
         let must_leave = is_withdrawn && !awaits_restore;
         let version = match situation.running().filter(|_| awaits_restore) {
             Some(running) if situation.staged.is_some() => situation.unchanged(running),
-            _ => situation.target(must_leave),
+            _ if must_leave => situation.way_out(|app| self.restores.is_withdrawn(app, labels)),
+            _ => situation.target(false),
         };
 
         let known = situation.stock(shelf, record, &version.0, &get);
@@ -292,6 +293,19 @@ impl<'a> Situation<'a> {
         // Otherwise the unit goes on as if it had not heard of the update.
         let unchanged = self.unchanged(running);
         if catches_up && unchanged.0.id != previous.id { (previous, false) } else { unchanged }
+    }
+
+    /// The [target](Self::target) of a unit whose version `is_withdrawn`. If the update admits it to no version that fits its
+    /// data, it takes the newest.
+    fn way_out(&self, is_withdrawn: impl Fn(&App) -> bool) -> (SiteVersion, bool) {
+        let target = self.target(true);
+        let Some((update, plan, _)) = &self.staged else { return target };
+        let takes_previous = target.0.id == plan.previous_id && !is_withdrawn(&update.previous);
+        if takes_previous || is_withdrawn(self.app) {
+            return target;
+        }
+        let newest = SiteVersion::new(version_id(self.app, self.at), self.at);
+        (SiteVersion { retries: plan.retries_at(self.unit.unit()), ..newest }, false)
     }
 
     /// The version that the unit runs, unless it is trying another.

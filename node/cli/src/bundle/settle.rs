@@ -12,6 +12,8 @@ use wattle_node_api::{
 
 use crate::output::shown;
 use crate::site::{fetch_machines, fetch_roster};
+use crate::store::restore::obstacle;
+use crate::versions;
 
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,7 +57,12 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
         let reply: AppsReply = client.get("/v1/apps").await?;
         let states =
             reply.apps.iter().filter_map(|app| Some((app.name.clone(), state(app, own.id)?)));
-        let states: BTreeMap<AppName, (Progress, String)> = states.collect();
+        let mut states: BTreeMap<AppName, (Progress, String)> = states.collect();
+        for (app, state) in states.iter_mut().filter(|(_, state)| state.0 == Progress::Busy) {
+            if let Some(why) = obstacle(&versions::of(client, app).await?, &own.labels) {
+                *state = (Progress::Settled, format!("keeps its version: {why}"));
+            }
+        }
         let any = |wanted| states.values().any(|(progress, _)| *progress == wanted);
         if any(Progress::Busy) {
             patient_until = Instant::now() + FAILURE_PATIENCE;

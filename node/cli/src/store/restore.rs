@@ -14,8 +14,8 @@ use wattle_contracts::record::{ProviderSpec, RestoreState, StoreInstance, StoreS
 use wattle_mesh_core::desired_state::Target;
 use wattle_node_api::{DataLine, GO_BACK_QUESTION, GoBack, HistoryReply, NodesReply};
 
-pub(crate) use self::overview::unfinished;
 use self::overview::{SiteOutcome, sites_of};
+pub(crate) use self::overview::{obstacle, unfinished};
 use super::backup;
 use super::moment::Moment;
 use crate::data_access::StoreArgs;

@@ -266,7 +266,12 @@ impl Transaction for SqliteTransaction {
                 // A savepoint makes full-text indexes write what they have buffered.
                 connection
                     .run("SAVEPOINT wattle_flush; RELEASE wattle_flush")
-                    .and_then(|()| connection.as_node(compare::fingerprint))
+                    // An unreadable row must not fail a migration. No data has this fingerprint.
+                    .map(|()| {
+                        connection
+                            .as_node(compare::fingerprint)
+                            .unwrap_or_else(|_| Digest::of(b"unreadable"))
+                    })
                     .map_err(statement::explain)
             };
             let (fingerprint, connection) = self.take()?.work(read).await?;

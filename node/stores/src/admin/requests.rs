@@ -248,7 +248,10 @@ impl StoreAdmin {
             self.providers.close_store(store);
         }
         files.delete(store).with_context(|| format!("can't delete all files of `{store}`"))?;
-        self.providers.restore_points().remove_if(|point| point.instance.store == *store);
+        // The home of a store that is only copied here may still lack its restore points.
+        if !request.copies {
+            self.providers.restore_points().remove_if(|point| point.instance.store == *store);
+        }
         tables.forget(&name).await?;
         self.release_claim(store).await?;
         self.election_due.notify_one();

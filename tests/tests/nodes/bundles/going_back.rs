@@ -42,6 +42,14 @@ async fn office_and_ship() -> Gap {
     gap
 }
 
+async fn knows(node: &TestNode, others: &[&TestNode]) {
+    eventually("the tills are known", PATIENCE, async || {
+        let nodes = node.nodes().await;
+        holds(others.iter().all(|one| nodes.get(one.id()).is_some_and(|it| it.is_up())), nodes)
+    })
+    .await;
+}
+
 /// Applies the guestbook with these migrations, and with `more` settings of its store.
 async fn deploy(gap: &Gap, files: &[&str], more: &str) -> Answer {
     let folder = gap.mesh.folder().join("sql");
@@ -108,7 +116,7 @@ async fn one_command_undoes_a_migration_at_all_shops_and_a_ship_that_has_sold_si
     let Gap { office, ship, mesh, .. } = &gap;
     let mut north = Up::start_all(["a", "b", "c"].map(|name| till(mesh, "north", name))).await;
     let [south] = Up::start_all([till(mesh, "south", "south")]).await;
-    office.sees(&[&north[0], &north[1], &north[2], &south], PATIENCE).await;
+    knows(office, &[&north[0], &north[1], &north[2], &south]).await;
     deploy(&gap, &[INIT], REPLICAS).await.ok();
     hear(&gap, 1, "").await;
     deploy(&gap, &[INIT, HARMFUL], REPLICAS).await.ok();
@@ -177,7 +185,7 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     let gap = office_and_ship().await;
     let Gap { office, ship, mesh, .. } = &gap;
     let [old] = Up::start_all([till(mesh, "north", "old")]).await;
-    meet(&[office, &old], PATIENCE).await;
+    knows(office, &[&old]).await;
     deploy(&gap, &[INIT], "").await.ok();
     hear(&gap, 1, "").await;
     has(ship, &[("anna", 10)]).await;
@@ -199,8 +207,9 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     deploy(&gap, &[INIT, &corrected, HARMFUL], "").await.ok();
     hear(&gap, 4, "").await;
     let [new] = Up::start_all([till(mesh, "north", "new")]).await;
-    meet(&[office, &old, &new], PATIENCE).await;
-    office.verb(["store", "mv", STORE, "--to", "new"]).await.ok();
+    knows(office, &[&new]).await;
+    knows(&old, &[&new]).await;
+    office.verb(["store", "mv", STORE, "--to", new.id()]).await.ok();
     has_points(&new, 3).await;
     restore(office, "--before-version 4 --all-sites --yes").await.refused();
     has(&new, &[("anna", 10), ("Bo", 1)]).await;

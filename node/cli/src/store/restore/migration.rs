@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::future::{Either, select};
 use http::Method;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use wattle_contracts::record::{
     App, Migration, RestoreAction, RestoreOrder, RestoreState, VersionHealth,
 };
@@ -25,6 +25,9 @@ use crate::{revert, versions};
 /// Interval between two reads of the sites' reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Time that the revert still gets once a site has reported that it waits.
+const DECLARE_TIME: Duration = Duration::from_secs(10);
+
 impl GoingBack {
     pub(super) async fn before_version(&self, version: u64) -> Result<()> {
         // A ship may report after the version has left the app's history.
@@ -33,6 +36,7 @@ impl GoingBack {
             None => self.added_by(version)?,
         };
         if !self.args.keep_data {
+            self.check_uncorrected(&files)?;
             return self.carry_out(self.order(RestoreAction::Withdraw, version, files)).await;
         }
 
@@ -46,6 +50,23 @@ impl GoingBack {
             self.declare(&order).await?;
             self.finish(&[], Some(&order))?;
         }
+        Ok(())
+    }
+
+    /// Refuses to withdraw a file that some sites have in its original and others in a corrected form.
+    fn check_uncorrected(&self, files: &BTreeMap<String, String>) -> Result<()> {
+        let declared = versions::current(&self.history)?;
+        let mut kept =
+            self.orders().filter(|one| one.action == RestoreAction::KeepData && one.site.is_none());
+        let is_corrected = kept.any(|order| {
+            order.files.keys().any(|path| files.contains_key(path))
+                && !declared.as_ref().is_some_and(|app| order.is_declared_by(app))
+        });
+        ensure!(
+            !is_corrected,
+            "that migration was corrected with --keep-data, so the sites have different files, and nothing was changed: \
+             repair the data with a new migration"
+        );
         Ok(())
     }
 
@@ -70,6 +91,7 @@ impl GoingBack {
     }
 
     async fn carry_out(&self, mut order: RestoreOrder) -> Result<()> {
+        ensure!(!self.sites.is_empty(), "`{}` has no site yet", order.store);
         let version = self.version_for(&order)?;
         let mut sites = self.ask_all(&GoBack::PreviewOrder(Box::new(order.clone()))).await;
         for site in &mut sites {
@@ -77,7 +99,7 @@ impl GoingBack {
             ensure!(self.spec.per.is_some(), "nothing was changed: {why}");
             site.state = self.last_report(&order, site);
         }
-        if !sites.is_empty() && sites.iter().all(|site| site.state == Some(RestoreState::NoPoint)) {
+        if sites.iter().all(|site| site.state == Some(RestoreState::NoPoint)) {
             bail!("nothing was changed, because {} {}", self.scope, RestoreState::NoPoint);
         }
 
@@ -89,6 +111,13 @@ impl GoingBack {
             return Ok(());
         }
         order.confirmed = sites.iter().filter_map(|site| Some(site.preview()?.token)).collect();
+        // An earlier confirmation may still be on its way, and this order takes its place.
+        for site in sites.iter().filter(|site| site.state.is_none()) {
+            let earlier = self.same_order(&order, site).map(|same| same.confirmed);
+            order.confirmed.extend(earlier.unwrap_or_default());
+            order.confirmed.sort_unstable();
+            order.confirmed.dedup();
+        }
         self.declare(&order).await?;
 
         let reverted = self.follow(&order, version, &mut sites).await;
@@ -113,7 +142,8 @@ impl GoingBack {
                 "the order is in force, but the app is not at version {to} everywhere; see: wattle status {}",
                 order.store.app
             ))?;
-            if self.node().json { Ok(()) } else { print(&applied.text()) }
+            // The update of one site would be reported as paused.
+            if self.node().json || order.site.is_some() { Ok(()) } else { print(&applied.text()) }
         });
         let reports = pin!(self.await_reports(order, sites));
 
@@ -128,7 +158,10 @@ impl GoingBack {
             }
             Either::Right((Ok(true), revert)) => revert.await,
             // A site that waits keeps its version, so the update would not end.
-            Either::Right((reports, _)) => reports.map(drop),
+            Either::Right((reports, revert)) => {
+                timeout(DECLARE_TIME, revert).await.unwrap_or(Ok(()))?;
+                reports.map(drop)
+            }
         }
     }
 
@@ -183,11 +216,14 @@ impl GoingBack {
 
     /// The report of `site` on its standing order, if that asks for the same as `order`.
     fn last_report(&self, order: &RestoreOrder, site: &SiteOutcome) -> Option<RestoreState> {
+        reported(&self.history, &self.same_order(order, site)?, &self.instance(site))
+    }
+
+    fn same_order(&self, order: &RestoreOrder, site: &SiteOutcome) -> Option<RestoreOrder> {
         let instance = self.instance(site);
         let orders = Restores::of_orders(&self.history.restore_orders);
         let mut standing = orders.standing(&instance).into_iter();
-        let same = standing.find(|one| one.files == order.files && one.action == order.action)?;
-        reported(&self.history, same, &instance)
+        standing.find(|one| one.files == order.files && one.action == order.action).cloned()
     }
 
     /// The migrations that `version` has, and the working version before it has not.

@@ -3,11 +3,12 @@
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::json;
+use wattle_contracts::id::Labels;
 use wattle_contracts::record::{
     ProviderSpec, RestoreAction, RestoreOrder, RestorePreview, RestoreState, StoreInstance,
     StoreSite,
 };
-use wattle_mesh_core::restores::Restores;
+use wattle_mesh_core::restores::{Restores, fits};
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{HistoryReply, NodesReply};
 
@@ -38,6 +39,11 @@ impl SiteOutcome {
     }
 
     fn preview_lines(&self, title: &str) -> Vec<String> {
+        if let (None, Some(why)) = (&self.state, &self.error) {
+            return vec![format!(
+                "{title}: no preview, so none of its writes are confirmed ({why})"
+            )];
+        }
         let Some(preview) = self.preview() else { return vec![self.line(title, None)] };
         let source = if self.error.is_some() { ", by its last report" } else { "" };
         let what = match (preview.discards.is_empty(), preview.has_writes) {
@@ -152,6 +158,14 @@ pub(crate) fn unfinished(
     let mut lines = Vec::new();
     for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_stateful()) {
         let Some(any) = orders.orders().find(|order| order.store.name == *name) else { continue };
+        let newest =
+            orders.orders().rfind(|order| order.store == any.store && order.site.is_none());
+        if let Some(order) = newest.filter(|_| orders.check_declare(&any.store, &app).is_err()) {
+            let RestoreOrder { store, version, .. } = order;
+            lines.push(format!(
+                "the app still has a withdrawn migration; to revert it: wattle store restore {store} --all-sites --before-version {version}"
+            ));
+        }
         for site in sites_of(spec, nodes) {
             if only.zip(site.as_ref()).is_some_and(|(only, site)| only != site) {
                 continue;
@@ -160,13 +174,28 @@ pub(crate) fn unfinished(
             for order in orders.open(&instance) {
                 let state = reported(history, order, &instance);
                 let outcome = SiteOutcome { site: site.clone(), state, error: None };
-                if !outcome.is_done() {
+                if outcome.state.is_none() && !fits(order, &app) {
+                    lines.push(format!("{instance}: can't go back, because the app's version does not fit; repeat the restore"));
+                } else if !outcome.is_done() {
                     lines.push(outcome.line(&instance.to_string(), Some(order)));
                 }
             }
         }
     }
     lines
+}
+
+/// The reason why the site of a node with `labels` does not carry out an order, if it has reported one.
+pub(crate) fn obstacle(history: &HistoryReply, labels: &Labels) -> Option<String> {
+    let orders = Restores::of_orders(&history.restore_orders);
+    let instances = history.restore_reports.iter().map(|report| &report.instance);
+    instances.filter(|instance| instance.is_used_by(labels)).find_map(|instance| {
+        orders.open(instance).into_iter().find_map(|order| {
+            let state = reported(history, order, instance).filter(|state| !state.is_done())?;
+            let site = SiteOutcome { site: instance.site.clone(), state: Some(state), error: None };
+            Some(site.line(&instance.to_string(), Some(order)))
+        })
+    })
 }
 
 /// The open sites at which `nodes` have the store `spec`; one entry if it has no sites.

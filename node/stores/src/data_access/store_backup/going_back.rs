@@ -160,10 +160,13 @@ impl Restorable {
         if last.fingerprint != present {
             return Ok(RestoreState::Unconfirmed(preview));
         }
+        // Reinstated data may have writes from after its migration, so discarding it again needs a confirmation.
+        let reinstates =
+            target.migrations.iter().any(|(path, sum)| last.migrations.get(path) != Some(sum));
         let change = Change {
             files: last.migrations.clone(),
             files_after: target.migrations.clone(),
-            data_after: Some(target.fingerprint),
+            data_after: (!reinstates).then_some(target.fingerprint),
             ..Change::new(&self.instance, self.incarnation, cause)
         };
         let backup = target.into_backup().context("the restore point has no backup")?;

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::{ComponentId, LabelCondition as _};
 use wattle_contracts::record::{
-    App, Record, RecordKey, RestoreOrder, RestoreReport, RestoreReports, RestoreState,
-    StoreInstance,
+    App, Record, RecordKey, RestoreOrder, RestorePreview, RestoreReport, RestoreReports,
+    RestoreState, StoreInstance,
 };
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::restores::{PointCause, Restores, fits, may_discard};
@@ -138,7 +138,10 @@ impl Executor<'_> {
             return progress.state.clone();
         }
 
-        let outcome = attempt(self.node, order, restores, may_replace).await;
+        let is_alone = restores.awaited(declared, self.node.state.published().labels()) <= 1;
+        let is_allowed =
+            |preview: &RestorePreview| may_replace && may_discard(order, preview, is_alone);
+        let outcome = attempt(self.node, order, restores, &is_allowed).await;
         let age = progress.begun.elapsed();
         let pause = (age / 4).min(MAX_PREVIEW_AGE).max(now.elapsed() * 10);
         // Each replacement keeps a point, so repeating a failed one would displace those that matter.
@@ -189,7 +192,7 @@ async fn attempt(
     node: &DataAccess,
     order: &RestoreOrder,
     restores: &Restores,
-    may_replace: bool,
+    is_allowed: &(dyn Fn(&RestorePreview) -> bool + Sync),
 ) -> Result<RestoreState> {
     let store = node.restorable(&order.store)?;
     // A migration that has not seen the order must end first, or the store would get it after being found without it.
@@ -197,7 +200,7 @@ async fn attempt(
     drop(store.hold_writers(&contents, &databases_of(&contents)?).await?);
 
     let comparison = match store.compare_for(order, restores).await? {
-        Ok(comparison) if may_replace && may_discard(order, &comparison.preview) => comparison,
+        Ok(comparison) if is_allowed(&comparison.preview) => comparison,
         Ok(comparison) => return Ok(RestoreState::Unconfirmed(comparison.preview)),
         Err(state) => return Ok(state),
     };

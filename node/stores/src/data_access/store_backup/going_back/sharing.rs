@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, timeout};
 use wattle_contracts::call::CallError;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::restores::{PointCause, RestorePoint, Restores};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
 use wattle_node_base::rpc::{NodeClient, Protocol};
@@ -33,6 +34,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Minimum delay before a failed transfer is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// Time after a start in which no point expires, since the clock may still be wrong.
+const CLOCK_PATIENCE: Duration = Duration::from_secs(3600);
+
 /// The response to an offer of a point that the recipient lacks.
 const WANTED: &[u8] = b"wanted";
 
@@ -47,10 +51,16 @@ impl DataAccess {
         Box::pin(async move {
             let point: RestorePoint = serde_json::from_slice(&about).map_err(invalid)?;
             let view = self.state.view()?;
-            let is_from_site =
-                view.node(from).is_some_and(|node| point.instance.is_used_by(&node.about.labels));
             let keepers = self.keepers(self.state.mesh_started()?, &point.instance);
-            if !is_from_site || !keepers.contains(&self.state.id()) {
+            let is_trusted = view.node(from).is_some_and(|node| {
+                point.instance.is_used_by(&node.about.labels)
+                    && (keepers.contains(&from)
+                        || self.may_have_served(&point.instance, &node.about.labels))
+            });
+            if !is_trusted
+                || point.cause == PointCause::Upload
+                || !keepers.contains(&self.state.id())
+            {
                 return Err(invalid(format!("the two nodes don't share {}", point.instance)));
             }
 
@@ -93,6 +103,14 @@ impl DataAccess {
         }
     }
 
+    /// Whether a node with `labels` may be a former home: it is in this node's cell, or an `on` of the store selects it.
+    fn may_have_served(&self, instance: &StoreInstance, labels: &Labels) -> bool {
+        let desired = self.state.published();
+        let Ok(Target::Provider(spec)) = desired.target(&instance.store) else { return false };
+        labels.get(CellName::LABEL) == desired.labels().get(CellName::LABEL)
+            || spec.on.matches(labels)
+    }
+
     fn prune_points(&self, mesh: &Mesh) {
         let points = self.providers.restore_points();
         let all = points.all();
@@ -103,7 +121,11 @@ impl DataAccess {
                 || !Restores::of(mesh.records().iter()).open(&point.instance).is_empty();
             point.incarnation < desired.deletions().incarnation(&point.instance)
                 || (point.is_obsolete(&all, now, false)
-                    && point.is_obsolete(&all, now, has_open_order()))
+                    && point.is_obsolete(
+                        &all,
+                        now,
+                        self.state.uptime() < CLOCK_PATIENCE || has_open_order(),
+                    ))
         });
     }
 
