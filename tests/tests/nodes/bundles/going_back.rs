@@ -45,7 +45,7 @@ async fn office_and_ship() -> Gap {
 async fn knows(node: &TestNode, others: &[&TestNode]) {
     eventually("the tills are known", PATIENCE, async || {
         let nodes = node.nodes().await;
-        holds(others.iter().all(|one| nodes.get(one.id()).is_some_and(|it| it.is_up())), nodes)
+        holds(others.iter().all(|one| nodes.status(one.id()) == "alive"), nodes)
     })
     .await;
 }
