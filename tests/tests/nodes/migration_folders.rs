@@ -5,10 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use wattle_tests::paths::in_repository;
 use wattle_tests::{TestMesh, Up};
 
 /// The SDKs' fakes are tested with the same folders. Each of them leaves `abc` in the table `steps`.
-const FOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/sdk/tests/folders");
+const FOLDERS: &str = "node/sdk/tests/folders";
 
 const REBUILD: &str = "CREATE TABLE new_steps (done text);\n\
                        INSERT INTO new_steps (done) SELECT done FROM steps;\n\
@@ -30,8 +31,9 @@ fn copy(from: &Path, to: &Path) {
 async fn only_the_forward_part_of_each_tools_folder_runs_and_a_plan_names_its_drops() {
     let mesh = TestMesh::new().await;
     let [node] = Up::start_all([mesh.node("store")]).await;
-    copy(Path::new(FOLDERS), mesh.folder());
-    let tools = fs::read_dir(FOLDERS).unwrap().map(|entry| entry.unwrap().file_name());
+    copy(&in_repository(FOLDERS), mesh.folder());
+    let tools =
+        fs::read_dir(in_repository(FOLDERS)).unwrap().map(|entry| entry.unwrap().file_name());
     let tools: Vec<String> = tools.map(|name| name.into_string().unwrap()).collect();
     let mut manifest = String::from("app = \"shop\"\n");
     for tool in &tools {
@@ -46,6 +48,15 @@ async fn only_the_forward_part_of_each_tools_folder_runs_and_a_plan_names_its_dr
             node.verb(["sql", &format!("shop/{tool}"), "--csv", "SELECT done FROM steps"]).await;
         assert_eq!(steps.ok(), "done\nabc\n", "{tool}");
     }
+
+    let dump = mesh
+        .write("old.sql", "CREATE TABLE steps (done, note); INSERT INTO steps VALUES ('x', 0);");
+    let dump = dump.to_str().unwrap();
+    node.verb(["store", "import", "shop/flyway", dump, "--replace", "--at-migration", "1.2"])
+        .await
+        .ok();
+    let steps = node.verb(["sql", "shop/flyway", "--csv", "SELECT done FROM steps"]).await;
+    assert_eq!(steps.ok(), "done\nxc\n");
 
     let prisma = mesh.folder().join("prisma");
     fs::create_dir(prisma.join("20260401120000_slim")).unwrap();

@@ -213,9 +213,13 @@ impl Import {
             );
             return Ok(());
         };
+        let example = if last.is_named(&last.number.to_string()) {
+            format!("{} for {}", last.number, last.path)
+        } else {
+            last.path.clone()
+        };
         let advice = format!(
-            "name the last migration that it has with --at-migration: {} for {}, an earlier one, or `none`",
-            last.number, last.path
+            "name the last migration that it has with --at-migration: {example}, an earlier one, or `none`"
         );
 
         let Some(named) = self.at_migration.as_deref() else {
@@ -232,12 +236,11 @@ impl Import {
             }
             return Ok(());
         };
-        let is_named = |it: &Migration| {
-            named.parse::<i64>() == Ok(it.number)
-                || it.path == named
-                || it.path.split('/').any(|part| part == named)
-        };
-        let count = match wanted.iter().position(is_named) {
+        ensure!(
+            wanted.iter().filter(|it| it.is_named(named)).count() <= 1,
+            "several migrations have the version `{named}`: give --at-migration the whole name"
+        );
+        let count = match wanted.iter().position(|it| it.is_named(named)) {
             Some(place) => place + 1,
             None if NO_MIGRATION.contains(&named) => 0,
             None => bail!("the app has no migration `{named}`: {advice}"),
