@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::drops::{DroppedObject, MigrationDrop};
 pub use self::folder::convert_migrations;
+use self::folder::drizzle;
 use super::{ScriptError, ScriptStatement, SqlDialect, SqlRequest, undo_section};
 use crate::artifact;
 use crate::id::Digest;
@@ -34,7 +35,9 @@ const IGNORED: [&str; 9] =
 /// The undo markers that 0.3 knows. Its nodes can't read a file with such a line, even in a string.
 const DOWN_MARKERS: [&str; 3] = ["+goose down", "+migrate down", "migrate:down"];
 
-const UNDO_REFUSAL: &str = "this section would undo the migration at once: remove it";
+const UNDO_REFUSAL: &str = "this section would undo the migration at once: remove it, or reword the comment if its statements are meant to run";
+const JOURNAL_REFUSAL: &str = "Drizzle's meta/_journal.json does not list this file in the order of its number: restore \
+                               Drizzle's snapshots, or move the file out of the folder";
 
 /// The validated migrations of a provider.
 #[derive(Debug, Clone)]
@@ -121,10 +124,14 @@ impl MigrationSet {
         files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
         dialect: SqlDialect,
     ) -> Result<Self, MigrationSetError> {
-        let mut parsed = BTreeMap::new();
+        let mut parsed = BTreeMap::<String, MigrationFile>::new();
         let mut bytes = 0;
         let mut databases = BTreeMap::<&str, BTreeMap<i64, &str>>::new();
+        let mut journal = None;
         for (path, content) in files {
+            if path == drizzle::JOURNAL {
+                journal = Some(content);
+            }
             let wrong = |why| MigrationSetError::Name(path.into(), why);
             let Some((database, number)) = classify(path).map_err(wrong)? else { continue };
             if let Some(other) = databases.entry(database).or_default().insert(number, path) {
@@ -135,6 +142,13 @@ impl MigrationSet {
                 return Err(MigrationSetError::TooLarge);
             }
             parsed.insert(path.to_owned(), MigrationFile::parse(path, content, dialect)?);
+        }
+        if let Some(listed) = journal.and_then(drizzle::listed_in_order) {
+            for (path, file) in &mut parsed {
+                if !path.contains('/') && !listed.contains(path) {
+                    file.refusal = Some((1, JOURNAL_REFUSAL));
+                }
+            }
         }
         if parsed.is_empty() {
             Err(MigrationSetError::Empty)

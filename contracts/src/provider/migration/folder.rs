@@ -4,7 +4,7 @@
 //! Databases keep the number and the checksum of each migration. Neither may depend on later files, and a file that needs
 //! no conversion keeps both.
 
-mod drizzle;
+pub(super) mod drizzle;
 mod flyway;
 mod sections;
 mod subfolders;

@@ -18,8 +18,6 @@ pub(super) struct TrackedSchema {
     /// The existing tables that were dropped, and are not rebuilt so far.
     dropped: Vec<(Table, MigrationDrop)>,
     drops: Vec<MigrationDrop>,
-    /// Whether the database has any migration.
-    is_migrated: bool,
 }
 
 #[derive(Default)]
@@ -43,8 +41,7 @@ impl TrackedSchema {
         let drop_of = |object| MigrationDrop { file: file.to_owned(), line, object };
         match change {
             SchemaChange::Create { table, columns, may_exist } => {
-                // The first migration of an older database usually describes its tables this way.
-                self.create(table, columns, may_exist && !self.is_migrated);
+                self.create(table, columns, may_exist);
             }
             SchemaChange::Copy { table, columns, select } => self.copy(&table, columns, &select),
             SchemaChange::Alter(name, alteration) => {
@@ -87,7 +84,6 @@ impl TrackedSchema {
 
     /// Makes the current schema the one that the database has.
     pub(super) fn mark_as_existing(&mut self) {
-        self.is_migrated = true;
         self.dropped.clear();
         self.drops.clear();
         for (name, table) in &mut self.tables {
@@ -101,6 +97,7 @@ impl TrackedSchema {
 
     fn create(&mut self, name: Identifier, columns: Option<Vec<Identifier>>, may_exist: bool) {
         let mut table = Table::new(columns);
+        // An import or a component may have created it already.
         if may_exist && !self.freed.contains(&name) {
             table.mark_as_existing(&name);
         }

@@ -8,6 +8,17 @@ use crate::provider::SqlDialect;
 /// The words that begin a table constraint, where a column's name could be.
 const CONSTRAINTS: [&str; 5] = ["constraint", "primary", "unique", "check", "foreign"];
 
+/// The usual endings of a query that copies only the columns of a table.
+const NO_ROWS: [&str; 7] = [
+    "where 0",
+    "where false",
+    "where 1 = 0",
+    "where 0 = 1",
+    "where 1 = 2",
+    "limit 0",
+    "with no data",
+];
+
 /// The effect of a statement.
 pub(super) enum SchemaChange {
     /// `columns` are those that store data; `None` if the statement does not list them.
@@ -189,6 +200,11 @@ fn select(mut tokens: Tokens<'_>) -> Option<Select> {
     }
     tokens.take_any(&["distinct", "all"]);
     let items = tokens.until(&["from"]).list().map(select_item).collect();
+    let mut ending = tokens;
+    ending.until(&["where", "limit", "with"]);
+    if ending.take_any(&NO_ROWS) && ending.rest.is_empty() {
+        return Some(Select { items, sources: Vec::new() });
+    }
     let sources = tokens
         .until(&["where"])
         .all(|tokens| if tokens.take_any(&["from", "join"]) { tokens.table() } else { None });

@@ -42,6 +42,8 @@ fn only_existing_data_counts_as_dropped() {
         ("CREATE TABLE u (a); ALTER TABLE t ADD d | DROP TABLE u; ALTER TABLE t DROP d", ""),
         ("DROP TABLE IF EXISTS gone; DROP INDEX t; SELECT 'DROP TABLE t' -- DROP TABLE t", ""),
         ("CREATE TABLE u AS SELECT count(*) FROM t; DROP TABLE t", "t"),
+        ("CREATE TABLE u AS SELECT * FROM t WHERE 0; DROP TABLE t; ALTER TABLE u RENAME TO t", "t"),
+        ("CREATE TABLE IF NOT EXISTS imported (a); DROP TABLE imported", "imported"),
         ("DROP TABLE imported; ALTER TABLE other DROP COLUMN a", "imported other.a"),
     ] {
         assert_eq!(drops(SqlDialect::Sqlite, texts), expected, "{texts}");

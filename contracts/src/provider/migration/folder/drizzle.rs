@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use super::{Folder, MigrationSetError, Numbering, Source, classify, file_name, refused, sections};
+use super::{
+    Folder, MigrationSetError, Numbering, Source, classify, file_name, leading_number, normalized,
+    refused, sections,
+};
 
-const JOURNAL: &str = "meta/_journal.json";
+pub(in crate::provider) const JOURNAL: &str = "meta/_journal.json";
 
 /// Separates two statements, with or without a semicolon.
 const BREAKPOINT: &str = "--> statement-breakpoint";
@@ -28,6 +31,20 @@ struct JournalEntry {
 /// Whether the journal decides. Version 0.3 accepted such a folder without its snapshots, so that remains numbered files.
 pub(super) fn has_journal(folder: &Folder<'_>) -> bool {
     folder.files.contains_key(JOURNAL) && folder.paths().any(|path| classify(path).is_err())
+}
+
+/// The files that a valid journal lists in the order of their numbers. Without snapshots, only these run as in Drizzle.
+pub(in crate::provider) fn listed_in_order(journal: &[u8]) -> Option<BTreeSet<String>> {
+    let journal: Journal = serde_json::from_str(&normalized(JOURNAL, journal).ok()?).ok()?;
+    let mut listed = BTreeSet::new();
+    let mut highest = None;
+    for JournalEntry { tag } in journal.entries {
+        if leading_number(&tag) > highest {
+            highest = leading_number(&tag);
+            listed.insert(format!("{tag}.sql"));
+        }
+    }
+    Some(listed)
 }
 
 pub(super) fn read<'a>(folder: &Folder<'a>) -> Result<Vec<Source<'a>>, MigrationSetError> {

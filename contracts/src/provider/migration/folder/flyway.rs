@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Folder, MigrationSetError, Numbering, Source, file_name, refused, sql_stem};
+use super::{Folder, MigrationSetError, Numbering, Source, file_name, refused, sections, sql_stem};
 
 pub(super) fn is_layout(folder: &Folder<'_>) -> bool {
     folder.sql_paths().any(|path| version(path, &['V', 'B']).is_some())
@@ -43,6 +43,10 @@ pub(super) fn read<'a>(folder: &Folder<'a>) -> Result<Vec<Source<'a>>, Migration
     let mut numbering = Numbering::default();
     let mut sources = Vec::new();
     for (version, is_baseline, stem, path) in versions {
+        let text = folder.text(path)?;
+        if sections::is_empty(&text) {
+            continue;
+        }
         if is_baseline && !sources.is_empty() {
             let why = "a baseline migration of Flyway must be the first, since all databases have one history: move \
                        it out of the folder, or else the files that it replaces if no database has them";
@@ -52,7 +56,6 @@ pub(super) fn read<'a>(folder: &Folder<'a>) -> Result<Vec<Source<'a>>, Migration
         if let Some(other) = seen.insert(version, path) {
             return Err(MigrationSetError::SameNumber(other.into(), path.into()));
         }
-        let text = folder.text(path)?;
         if replaces_placeholders(folder, path)? {
             check_placeholders(path, &text)?;
         }

@@ -41,7 +41,8 @@ pub(super) fn read<'a>(
     }
 
     // Drizzle's migrations are counted as in its journal, so that `drizzle-kit up` changes no number.
-    let is_drizzle = folder.paths().any(|path| path.ends_with("/snapshot.json"));
+    let snapshot = versions.values().next().map(|(first, _)| format!("{first}/snapshot.json"));
+    let is_drizzle = snapshot.is_some_and(|path| folder.files.contains_key(path.as_str()));
     let mut numbering = Numbering::default();
     let mut sources = Vec::new();
     for (version, (name, path)) in versions {

@@ -148,9 +148,11 @@ fn what_would_have_another_meaning_is_refused_by_its_name() {
         ("1_a/migration.sql", "migration_lock.toml", "provider = 'mysql'", "another kind"),
         ("a.sql", "meta/_journal.json", r#"{"entries": []}"#, "a.sql: Drizzle would not run"),
         ("a.sql", "meta/_journal.json", r#"{"entries": [{"tag": "b"}]}"#, "missing"),
+        ("1.sql", "meta/_journal.json", r#"{"entries": []}"#, "1.sql:1: Drizzle's"),
         ("a.sql", "meta/_journal.json", "<<<<<<< HEAD", "not a valid journal"),
     ] {
-        let error = read(&[(first, DBMATE), (path, text)]).unwrap_err().to_string();
+        let first_text = if text == DBMATE { DBMATE } else { SQL };
+        let error = read(&[(first, first_text), (path, text)]).unwrap_err().to_string();
         assert!(error.contains(path) && error.contains(problem), "{path}: {error}");
     }
 }
