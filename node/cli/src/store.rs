@@ -66,8 +66,8 @@ pub(super) enum StoreVerb {
     Conflicts(conflicts::Conflicts),
     /// Copy a store to another provider, embedded or external, and optionally switch apps to it.
     ///
-    /// Apps keep using FROM meanwhile. Running the command again writes only the differences, so it updates a copy or
-    /// resumes an interrupted one.
+    /// Apps keep using FROM meanwhile. Between key-value stores, running the command again writes only the differences.
+    /// An SQL, blob or each-side store is copied as a snapshot, through a temporary file on this machine.
     Copy(copy::Copy),
     /// Write the data of one store to a file, while apps use it.
     ///

@@ -13,7 +13,7 @@ mod show;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
@@ -65,7 +65,7 @@ struct Complete {
 }
 
 /// The settings that the files of the node with the data folder `data` have.
-pub(crate) fn saved_settings(data: &std::path::Path) -> Result<ResolvedSettings> {
+pub(crate) fn saved_settings(data: &Path) -> Result<ResolvedSettings> {
     let known = known(&command());
     let mut saved = ResolvedSettings::default();
     for path in settings::files_of(data) {

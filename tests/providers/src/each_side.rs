@@ -23,7 +23,7 @@ fn tables(folder: &Path, name: &str) -> KeyValueTables {
     KeyValueTables::new(Database::open(&folder.join(name)).unwrap())
 }
 
-async fn make_ready(store: &MergingStore) {
+pub(crate) async fn make_ready(store: &MergingStore) {
     let enter = |replica: &mut MergeStep<'_>| {
         replica.enter(Stage::Ready, None);
         Ok(())

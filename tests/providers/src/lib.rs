@@ -28,6 +28,8 @@ mod postgres_server;
 #[cfg(test)]
 mod processes;
 #[cfg(test)]
+mod snapshots;
+#[cfg(test)]
 mod sql;
 #[cfg(test)]
 mod test_server;

@@ -153,3 +153,24 @@ async fn peers_accept_a_node_after_each_restore_of_one_backup_whatever_its_clock
         office.sees_running(&format!("vault{round}/keeper"), &[&till]).await;
     }
 }
+
+#[tokio::test]
+async fn a_backup_names_the_keys_that_it_lacks() {
+    let mesh = TestMesh::new().await;
+    let values = mesh.write("values.env", "").display().to_string();
+    let node = mesh.node("a").args(["--values-file", &values]).start().await;
+    let folder = mesh.folder().join("backup").display().to_string();
+
+    let answer = node.verb(["node", "backup", &folder]).await;
+    for part in ["the mesh's key", "operators' keys", "publishers' keys", &values] {
+        assert!(answer.stderr.contains(part), "{}", answer.stderr);
+    }
+    assert_eq!(answer.ok(), format!("{folder}\n"));
+
+    let outcome: serde_json::Value = node.verb(["node", "backup", &folder, "--json"]).await.json();
+    let absent = outcome["not_included"].as_array().unwrap();
+    assert!(
+        absent.iter().any(|one| one["kind"] == "values-file" && one["path"] == values),
+        "{outcome}"
+    );
+}

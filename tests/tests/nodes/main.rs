@@ -11,6 +11,7 @@
 )]
 
 mod adapters;
+mod all_sites;
 mod api_tcp;
 mod app_routes;
 mod apply;
@@ -118,6 +119,7 @@ mod sql_adapters;
 mod sql_replicas;
 mod store_administration;
 mod store_backups;
+mod store_commands;
 mod store_forks;
 mod store_imports;
 mod store_transfers;

@@ -1,5 +1,6 @@
 //! The keys and other secrets that are outside a node's data folder, and so are not in its backup.
 
+use std::env;
 use std::path::{self, Component, Path, PathBuf};
 
 use serde::Serialize;
@@ -40,6 +41,8 @@ pub(super) fn of(data: &Path) -> Vec<AbsentKey> {
     let if_outside =
         |path: PathBuf| Some(path).filter(|path| path.exists() && !is_inside(path, data));
 
+    let operator_key =
+        env::var_os("WATTLE_OPERATOR_KEY").map_or_else(|| usual_operator_key(data), PathBuf::from);
     let mesh_key = usual_mesh_key();
     if !(mesh_key.exists() && is_inside(&mesh_key, data)) {
         add(
@@ -51,7 +54,7 @@ pub(super) fn of(data: &Path) -> Vec<AbsentKey> {
     add(
         "operator-keys",
         "operators' keys outside the data folder, which sign changes",
-        if_outside(usual_operator_key(data)),
+        if_outside(operator_key),
     );
     add(
         "publisher-keys",

@@ -160,6 +160,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "wattle store sql shop/orders 'SELECT count(*) FROM orders'",
             "wattle store sql chain/shop --cell north --file report.sql --csv",
+            "wattle store sql chain/shop --all-sites 'SELECT count(*) FROM receipts'",
         ],
     ),
     (

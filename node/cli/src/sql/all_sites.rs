@@ -19,7 +19,7 @@ use wattle_node_api::{DeclaredStore, NodesReply, OfficeCopy, SqlQuery};
 use self::responses::{Collector, Response};
 use self::sites::SiteList;
 use super::results::StatementResult;
-use crate::data_access::StoreArgs;
+use crate::data_access::{StoreArgs, spec_of};
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app, fetch_roster};
 use crate::store::history::FoundFollowers;
@@ -76,10 +76,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let client = args.node.client()?;
     let app = declared_app(&client, store).await?;
-    let spec = app.as_ref().and_then(|app| app.providers.get(&store.name));
-    let spec = spec.with_context(|| {
-        format!("no provider `{store}` is declared in this mesh; see: wattle app ls")
-    })?;
+    let spec = spec_of(app.as_ref(), store)?;
     ensure!(spec.kind.is_sql(), "`{store}` is not a provider of SQL databases");
     let per = spec.per.as_deref().with_context(|| {
         format!("`{store}` has one instance for the whole mesh: leave out --all-sites")

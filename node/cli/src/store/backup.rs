@@ -126,6 +126,18 @@ impl Restore {
 
     /// Restores the store, and returns the outcome as JSON and as text. If it `must_wait` for a backup, no other is touched.
     pub(super) async fn fill(&self, must_wait: bool) -> Result<(Value, String)> {
+        self.fill_noting(must_wait, |other| {
+            eprintln!("note: the backup is of another store: {other}")
+        })
+        .await
+    }
+
+    /// The same, and calls `on_other` with the store of the backup if that is another one.
+    pub(super) async fn fill_noting(
+        &self,
+        must_wait: bool,
+        on_other: fn(&str),
+    ) -> Result<(Value, String)> {
         let (store, path) = (&self.store, self.file.display());
         let failed = || format!("can't read {path}");
         ensure!(
@@ -163,7 +175,7 @@ impl Restore {
             assigned.context("the store does not serve yet: repeat the command with --replace")?;
         }
         if let Some(other) = other_store(&file, store, id.as_deref()) {
-            eprintln!("note: the backup is of another store: {other}");
+            on_other(&other);
         }
         note_inbox(app.as_ref(), store);
         let outcome =
@@ -247,7 +259,7 @@ pub(super) fn unit_of(spec: &ProviderSpec) -> &'static str {
     }
 }
 
-fn amount(entries: u64, unit: &str, size: u64) -> String {
+pub(super) fn amount(entries: u64, unit: &str, size: u64) -> String {
     format!("{} ({})", counted(entries, unit), bytes(size))
 }
 

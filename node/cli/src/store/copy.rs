@@ -1,5 +1,7 @@
 //! `wattle store copy`.
 
+mod snapshot;
+
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
 use futures::StreamExt as _;
@@ -13,13 +15,15 @@ use wattle_node_api::{
     LinksReply, Names, NodesReply, OpenStatus, OpenStore, PlanCopy, SettingOrigin,
 };
 
+use self::snapshot::SnapshotCopy;
 use super::bytes;
 use super::progress::Progress;
 use super::sites::named;
+use crate::data_access::StoreArgs;
+use crate::links;
 use crate::output::{notes, print, print_json};
 use crate::questions::Asker;
-use crate::site::{SiteArgs, declared_app};
-use crate::{NodeArgs, links};
+use crate::site::declared_app;
 
 #[derive(Args)]
 pub(crate) struct Copy {
@@ -27,17 +31,16 @@ pub(crate) struct Copy {
     from: ComponentId,
     /// The destination provider, which an app must declare.
     to: ComponentId,
-    /// Delete keys that exist in TO but not in FROM. By default they are kept.
-    #[arg(long)]
+    /// Delete keys that exist in TO but not in FROM. By default they are kept, and an SQL, blob or each-side store with
+    /// data is refused.
+    #[arg(long, visible_alias = "replace")]
     delete: bool,
     /// Switch apps to TO afterwards, without losing a write or failing a request. The links to FROM are changed as by
     /// `wattle app link put`.
     #[arg(long)]
     switch: bool,
     #[command(flatten)]
-    site: SiteArgs,
-    #[command(flatten)]
-    node: NodeArgs,
+    at: StoreArgs,
 }
 
 /// The output in JSON.
@@ -53,17 +56,21 @@ struct Done<'a> {
 
 impl Copy {
     pub(super) async fn run(self) -> Result<()> {
-        let client = self.node.client()?;
+        let client = self.at.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let (asker, names) = (Asker::new(&self.node, &nodes)?, nodes.names());
-        let path = format!("/v1/stores/{}/{}/copy", self.from.app, self.from.name);
         let site = self.site(&client, &nodes).await?;
+        if let Some(copy) = SnapshotCopy::plan(&self, &client, site.as_ref()).await? {
+            return copy.run().await;
+        }
+
+        let (asker, names) = (Asker::new(&self.at.node, &nodes)?, nodes.names());
+        let path = format!("/v1/stores/{}/{}/copy", self.from.app, self.from.name);
         let plan = PlanCopy { to: self.to.clone(), switch: self.switch, site };
         let plan: CopyPlan = client.post(&path, &plan).await?;
         let done = self.copy(&asker, &plan, &names).await?;
         let CopyStatus::Copied { switched, .. } = &done else { bail!("nothing was copied") };
         let moved = if *switched { self.change_links(&client).await? } else { Vec::new() };
-        if self.node.json {
+        if self.at.node.json {
             let links: Vec<String> = moved.iter().map(|link| key(link).to_string()).collect();
             let (from, to) = (&self.from, &self.to);
             return print_json(&Done { from, to, status: &done, links: &links });
@@ -77,12 +84,13 @@ impl Copy {
             let app = declared_app(client, id).await?;
             let declared = app.as_ref().and_then(|app| Target::of(app, &id.name));
             if let Some(declared) = declared.filter(|declared| declared.per().is_some()) {
-                let site = self.site.instance(id, &declared, nodes)?.map(|instance| instance.site);
+                let site =
+                    self.at.site.instance(id, &declared, nodes)?.map(|instance| instance.site);
                 return Ok(site.map(|site| StoreSite { label: site.label, value: site.value }));
             }
         }
         ensure!(
-            named(&self.site).is_none(),
+            named(&self.at.site).is_none(),
             "neither store has `per`: leave out --cell and --site"
         );
         Ok(None)

@@ -6,7 +6,7 @@ use wattle_contracts::provider::SqlValue::Integer;
 use wattle_contracts::provider::{MigrationSet, SqlDialect, SqlReply, SqlValue};
 use wattle_contracts::record::Migrations;
 use wattle_node_providers::backends::Settings;
-use wattle_node_providers::sql::{Databases, Migrator, run_script};
+use wattle_node_providers::sql::{Databases, Migrator, run_queries, run_script};
 
 use super::{DEFAULT, databases, execute, query, text};
 use crate::backends::SQLITE;
@@ -84,6 +84,11 @@ async fn applies_each_once_or_none(databases: &dyn Databases, dialect: SqlDialec
     assert!(
         matches!(&*replies, [SqlReply::Changed(1), SqlReply::Rows(found)] if found.rows == [[Integer(7)]])
     );
+
+    let read =
+        async |script| run_queries(databases, DEFAULT, &dialect.split(script).unwrap()).await;
+    read("WITH one AS (SELECT 1) DELETE FROM items").await.unwrap_err();
+    assert_eq!(read("SELECT 1; SELECT tax FROM items").await.unwrap()[1], replies[1]);
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ pub(super) fn print(
     }
 
     for remark in remarks {
-        eprintln!("{}", shown(&remark));
+        eprintln!("wattle: {}", shown(&remark));
     }
     ensure!(missing == 0, "the result lacks {missing} of {total} sites");
     Ok(())
@@ -125,6 +125,8 @@ fn remarks(sites: &[Site], skipped: &[Skipped]) -> Vec<String> {
     for Site { name, outcome, .. } in sites {
         if let Outcome::Copied { copy, why, .. } = outcome {
             let age = ago(copy.taken_ms, timestamp::now().0);
+            // Without its remedy, which is for a site that is lost.
+            let why = why.split("; ").next().unwrap_or_default();
             lines.push(format!("{name}: from the office's copy, taken {age} ({why})"));
         } else if let Some(why) = outcome.failure() {
             missing.entry(why).or_default().push(name);

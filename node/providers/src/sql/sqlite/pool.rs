@@ -9,7 +9,7 @@ use rusqlite::InterruptHandle;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_node_storage::state::{GatePass, StoreGate};
 
@@ -31,6 +31,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum time for which a writer that has committed lets the next one go first.
 const MAX_GIVE_WAY_TIME: Duration = Duration::from_millis(1);
+
+/// The interval at which cancelled work is interrupted, until it has ended.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The connections to one database.
 pub(super) struct Pool {
@@ -364,6 +367,16 @@ impl Running {
         Ok(())
     }
 
+    /// Interrupts the work, and returns whether it was running.
+    fn cancel(&self) -> bool {
+        let mut state = self.0.lock();
+        state.is_cancelled = true;
+        if let Some(handle) = &state.handle {
+            handle.interrupt();
+        }
+        state.handle.is_some()
+    }
+
     fn end(&self) {
         self.0.lock().handle = None;
     }
@@ -374,10 +387,16 @@ struct Waiting(Arc<Running>);
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let mut state = self.0.0.lock();
-        state.is_cancelled = true;
-        if let Some(handle) = &state.handle {
-            handle.interrupt();
+        // SQLite forgets an interrupt that comes just before a statement starts, which may then never end.
+        if self.0.cancel()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let running = Arc::clone(&self.0);
+            runtime.spawn(async move {
+                while running.cancel() {
+                    sleep(INTERRUPT_INTERVAL).await;
+                }
+            });
         }
     }
 }

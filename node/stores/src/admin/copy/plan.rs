@@ -134,8 +134,8 @@ impl<'a> Store<'a> {
                 if spec.replication.is_some() && spec.kind.is_key_value() =>
             {
                 return Err(ChangeError::Invalid(format!(
-                    "`{id}` is an each-side store, which this command does not support: use `wattle store backup` and `wattle \
-                     store restore`, or copy the data before you declare `replicas`"
+                    "`{id}` is an each-side store, which this command line can't copy: upgrade it, or use `wattle store backup` \
+                     and `wattle store restore`"
                 )));
             }
             Ok(Target::Provider(spec)) if spec.kind.is_key_value() => spec,
