@@ -108,7 +108,11 @@ impl QuestionService {
         let name = question.name.as_str();
         if matches!(
             name,
-            SQL_QUESTION | KEY_VALUE_QUESTION | BACKUP_STORE_QUESTION | RESTORE_STORE_QUESTION
+            SQL_QUESTION
+                | READ_ONLY_SQL_QUESTION
+                | KEY_VALUE_QUESTION
+                | BACKUP_STORE_QUESTION
+                | RESTORE_STORE_QUESTION
         ) {
             self.data.await_declaration(&question.target).await;
         }

@@ -16,7 +16,8 @@ use wattle_node_providers::blobstore::{self, Containers, SnapshotEntry};
 use wattle_node_providers::each_side::{MergingBlobs, MergingStore};
 use wattle_node_providers::keyvalue::{self, EmbeddedStore, Store};
 use wattle_node_providers::sql::{self, Databases, run_queries, run_script};
-use wattle_node_storage::state::{Database, KeyValueTables};
+use wattle_node_storage::state::{Database, KeyValueTables, StoreGate};
+use wattle_tests::wait::PATIENCE;
 
 use crate::each_side::make_ready;
 use crate::majority::Majority;
@@ -205,4 +206,19 @@ async fn operators_queries_take_neither_the_write_lock_nor_the_apps_connections(
         assert_eq!(number(run(disguised).await), 3);
         assert_eq!(number(run("SELECT n FROM t").await), 3);
     }
+}
+
+#[tokio::test]
+async fn an_operators_query_gives_way_to_a_move() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = sql::embedded(folder.path()).unwrap();
+    let mut report = store.begin_read("shop").await.unwrap().unwrap();
+    let text =
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n".into();
+    let endless = report.run(SqlStatement { text, parameters: Vec::new(), returns_rows: true });
+
+    let gate = StoreGate::of(folder.path());
+    let (outcome, seal) = tokio::join!(endless, gate.seal(PATIENCE));
+    assert_eq!(outcome.unwrap_err().kind, SqlErrorKind::Busy);
+    assert!(seal.is_some());
 }

@@ -159,7 +159,11 @@ async fn backup_restore_export_import_copy_and_mv_run_on_every_kind_and_mode() {
     }))
     .await;
 
+    let sender = "app = \"till\"\n[provider.shop]\ncontract = \"wattle:sql\"\n\
+                  [provider.sales]\ncontract = \"wattle:messaging\"\nsubjects = [\"sales.>\"]\noutbox = \"shop\"\n";
+    a.apply(&ManifestText::new(sender).write(&mesh, "app.toml").await).await.ok();
     for (to, flag, expected) in [
+        ("till/shop", "--delete", "is an outbox"),
         ("sql/plain", "--delete", "to itself"),
         ("keys/plain", "--delete", "of the same kind"),
         ("sql/majority", "--switch", "can't pause the writes"),

@@ -28,8 +28,8 @@ use crate::store::office_copy::FoundCopies;
 use crate::store::query_string;
 
 /// Number of times that a site is asked while its store changes its leader, and the pause in between.
-const ATTEMPTS: usize = 3;
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+const ATTEMPTS: usize = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A site that has the store.
 struct Site {
@@ -111,13 +111,16 @@ pub(super) async fn run(
 impl Survey<'_> {
     async fn ask_sites(&mut self, sites: &mut [Site]) -> Result<()> {
         for attempt in 1..=ATTEMPTS {
+            // A site that responds may have newer data than any copy, and may be electing a leader.
+            let troubled =
+                |why| if attempt < ATTEMPTS { Outcome::Due } else { Outcome::Failed(why) };
+
             let mut asked = BTreeMap::new();
             for site in sites.iter_mut().filter(|site| matches!(site.outcome, Outcome::Due)) {
                 match self.serving_node(&site.id) {
                     Ok(node) => _ = asked.insert(node, site),
-                    // A site that responds may have newer data than any copy.
                     Err(error) if self.responds(&site.id) => {
-                        site.outcome = Outcome::Failed(format!("{error:#}"))
+                        site.outcome = troubled(format!("{error:#}"))
                     }
                     Err(error) => site.outcome = Outcome::Silent(format!("{error:#}")),
                 }
@@ -129,6 +132,7 @@ impl Survey<'_> {
                 site.outcome = match responses.remove(&node).unwrap_or_default() {
                     Response::Done(results) => Outcome::Answered(results),
                     Response::Failed(why) => Outcome::Failed(why),
+                    Response::Silent(why) if self.responds(&site.id) => troubled(why),
                     Response::Silent(why) => Outcome::Silent(why),
                     Response::NotLeading => Outcome::Due,
                 };
@@ -164,7 +168,12 @@ impl Survey<'_> {
             let own = FoundCopies { copies: own.cloned().collect(), failure: None };
             match own.newest() {
                 Ok(Some((node, copy))) => queues.entry(node).or_default().push((site, copy)),
-                Ok(None) => site.add_failure("no reachable node has a copy"),
+                Ok(None) => match &found.failure {
+                    Some(error) => {
+                        site.add_failure(&format!("a node has not listed its copies: {error}"))
+                    }
+                    None => site.add_failure("no reachable node has a copy"),
+                },
                 Err(error) => site.add_failure(&format!("{error:#}")),
             }
         }

@@ -108,6 +108,12 @@ impl StoreGate {
         timeout(patience, drained).await.ok().map(|()| seal)
     }
 
+    /// Completes once new requests wait for the passes to be returned.
+    pub async fn draining(&self) {
+        let mut changes = self.state.subscribe();
+        _ = changes.wait_for(|state| state.phase != GatePhase::Open).await;
+    }
+
     /// Whether any pass is held.
     pub fn is_busy(&self) -> bool {
         self.state.borrow().passes > 0

@@ -9,9 +9,10 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
+use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tempfile::{Builder, TempPath};
 use wattle_node_local::data_dir::make_private_folder;
 
@@ -29,6 +30,10 @@ pub struct FileChanges(BlobSnapshot);
 
 /// Maximum number of changed blobs that are tracked between two rounds of a move.
 const MAX_CHANGES: usize = 200_000;
+
+/// The time for which new changes wait behind a pause that can't begin, and the number of such attempts.
+const PAUSE_PATIENCE: Duration = Duration::from_millis(100);
+const PAUSE_ATTEMPTS: usize = 150;
 
 struct Originals {
     root: PathBuf,
@@ -48,7 +53,7 @@ struct State {
 impl StoreWrite {
     /// Waits while a snapshot is being taken.
     pub fn begin() -> Self {
-        Self(SNAPSHOTS.read().unwrap_or_else(PoisonError::into_inner))
+        Self(SNAPSHOTS.read())
     }
 
     /// Whether a snapshot includes `path`.
@@ -92,6 +97,17 @@ impl StoreWrite {
     }
 }
 
+/// Waits for the changes in progress. All stores wait meanwhile, so it backs off while one applies a large transaction.
+fn pause_writes() -> RwLockWriteGuard<'static, Vec<Arc<Originals>>> {
+    for _ in 0..PAUSE_ATTEMPTS {
+        if let Some(paused) = SNAPSHOTS.try_write_for(PAUSE_PATIENCE) {
+            return paused;
+        }
+        std::thread::sleep(PAUSE_PATIENCE);
+    }
+    SNAPSHOTS.write()
+}
+
 /// A hard link to `file` in `drafts`, or a copy if the file system has no links. `None` if there is no such file.
 fn link_into(drafts: &Path, file: &Path) -> io::Result<Option<TempPath>> {
     if !file.try_exists()? {
@@ -115,7 +131,7 @@ impl BlobSnapshot {
     /// Takes a snapshot of the blobs below `root`. No backend's files change while `meanwhile` runs.
     pub fn take<T>(root: &Path, meanwhile: impl FnOnce() -> T) -> (Self, T) {
         let originals = Arc::new(Originals { root: root.to_owned(), state: Mutex::default() });
-        let mut snapshots = SNAPSHOTS.write().unwrap_or_else(PoisonError::into_inner);
+        let mut snapshots = pause_writes();
         let outcome = meanwhile();
         snapshots.push(Arc::clone(&originals));
         (Self(originals), outcome)
@@ -173,7 +189,7 @@ impl FileChanges {
     /// The files that have changed since the last call. Later reads include those changes.
     pub fn take(&self) -> io::Result<Vec<PathBuf>> {
         // A writer names a file before it changes it.
-        let _no_writer = SNAPSHOTS.write().unwrap_or_else(PoisonError::into_inner);
+        let _no_writer = SNAPSHOTS.write();
         let mut state = self.0.0.state();
         match &state.failure {
             Some(why) => Err(io::Error::other(why.clone())),
@@ -184,7 +200,7 @@ impl FileChanges {
 
 impl Drop for BlobSnapshot {
     fn drop(&mut self) {
-        let mut snapshots = SNAPSHOTS.write().unwrap_or_else(PoisonError::into_inner);
+        let mut snapshots = pause_writes();
         snapshots.retain(|other| !Arc::ptr_eq(other, &self.0));
     }
 }

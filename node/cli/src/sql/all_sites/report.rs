@@ -88,7 +88,11 @@ fn join(sites: Vec<Site>) -> Vec<StatementResult> {
                 row.insert(0, SqlCell::Text(name.clone()));
             }
             if !result.columns.is_empty() {
-                result.columns.insert(0, SITE_COLUMN.into());
+                let mut heading = SITE_COLUMN.to_owned();
+                while result.columns.iter().any(|own| own.eq_ignore_ascii_case(&heading)) {
+                    heading.insert(0, '_');
+                }
+                result.columns.insert(0, heading);
             }
             match joined.get_mut(place) {
                 Some(all) => all.rows.append(&mut result.rows),

@@ -58,6 +58,13 @@ impl<'a> SnapshotCopy<'a> {
              without --switch, and then change the manifest"
         );
 
+        let mut providers = destination_app.iter().flat_map(|app| app.providers.values());
+        ensure!(
+            providers.all(|spec| spec.outbox.as_ref() != Some(&to.name)),
+            "`{to}` is an outbox: a copy would delete its waiting messages, and send those of `{from}` again; to copy the \
+             data without messages, use `wattle store export` and `wattle store import`"
+        );
+
         let args = |spec: &ProviderSpec| StoreArgs {
             site: site.filter(|_| spec.per.is_some()).map(SiteArgs::at).unwrap_or_default(),
             ..command.at.clone()

@@ -11,7 +11,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
-use wattle_node_storage::state::{GatePass, StoreGate};
+use wattle_contracts::wire::reasons::Reason;
+use wattle_node_storage::state::{GatePass, StoreGate, StoreSealed};
 
 use super::check::{damaged, is_damage};
 use super::connection::{BUSY_TIMEOUT, Guarded};
@@ -31,6 +32,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum time for which a writer that has committed lets the next one go first.
 const MAX_GIVE_WAY_TIME: Duration = Duration::from_millis(1);
+
+/// The time for which an operator's query may hold up a move or a handover, and with it the app's requests.
+const DRAIN_GRACE: Duration = Duration::from_millis(100);
 
 /// The interval at which cancelled work is interrupted, until it has ended.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
@@ -153,9 +157,26 @@ impl Pool {
         let permit = Arc::clone(&self.operator_permits).acquire_owned().await;
         let permit = permit.map_err(|_| aborted())?;
 
-        let access = self.enter()?;
+        let pass = self.gate.enter().await.map_err(|_| self.moving())?;
+        let access = Access { pool: self, _pass: Arc::new(pass) };
         let connection = access.pool.idle().pop();
         Ok(InUse { connection, _permit: permit, turn: None, access })
+    }
+
+    /// Completes when an operator's query must give way to a move or a handover, with the error for that query.
+    pub(super) async fn eviction(&self) -> SqlError {
+        self.gate.draining().await;
+        sleep(DRAIN_GRACE).await;
+        self.moving()
+    }
+
+    fn moving(&self) -> SqlError {
+        let why = if self.view.is_some() {
+            Reason::NotLeading.to_string()
+        } else {
+            StoreSealed.to_string()
+        };
+        SqlError::new(SqlErrorKind::Busy, why)
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
 use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 
 use super::SqliteTransaction;
@@ -13,7 +14,11 @@ use crate::sql::Transaction;
 use crate::sql::script::not_a_query;
 
 /// A transaction without the turn to write. It is never committed.
-pub(super) struct ReadTransaction(SqliteTransaction);
+pub(super) struct ReadTransaction {
+    inner: SqliteTransaction,
+    /// One for all statements, so that many short ones give way too.
+    eviction: Shared<BoxFuture<'static, SqlError>>,
+}
 
 impl ReadTransaction {
     pub(super) async fn begin(pool: Arc<Pool>) -> Result<Self, SqlError> {
@@ -22,14 +27,16 @@ impl ReadTransaction {
             // The first read fixes the snapshot.
             connection.number("PRAGMA schema_version").map_err(explain)
         };
-        let (_, connection) = pool.take_for_operator().await?.work(begin).await?;
-        Ok(Self(SqliteTransaction(Some(connection))))
+        let (_, connection) = Arc::clone(&pool).take_for_operator().await?.work(begin).await?;
+        let eviction = async move { pool.eviction().await }.boxed().shared();
+        Ok(Self { inner: SqliteTransaction(Some(connection)), eviction })
     }
 }
 
 impl Transaction for ReadTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
-        Box::pin(self.0.work(move |connection| {
+        let eviction = self.eviction.clone();
+        let query = self.inner.work(move |connection| {
             let prepared = prepare(connection, &statement)?;
             if !prepared.readonly() {
                 return Ok(SqlReply::Failed(not_a_query()));
@@ -40,10 +47,16 @@ impl Transaction for ReadTransaction {
             let reply = run_prepared(connection, prepared, &statement)?;
             let has_written = connection.of_component().total_changes() != changes;
             Ok(if has_written { SqlReply::Failed(not_a_query()) } else { reply })
-        }))
+        });
+        Box::pin(async move {
+            tokio::select! {
+                outcome = query => outcome,
+                error = eviction => Err(error),
+            }
+        })
     }
 
     fn end(self: Box<Self>, _commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
-        Box::new(self.0).end(false)
+        Box::new(self.inner).end(false)
     }
 }

@@ -94,10 +94,10 @@ impl Databases for LeaderDatabases {
     ) -> BoxFuture<'a, Result<Option<Box<dyn Transaction>>, SqlError>> {
         Box::pin(async move {
             let mark = self.lead.mark();
-            let _pass = self.hold()?;
             let local = tokio::select! {
-                local = self.local.begin_read(database) => local?,
+                biased;
                 () = self.lead.tenure.ended() => return Err(not_leading()),
+                local = self.local.begin_read(database) => local?,
             };
 
             // The snapshot may have commits that no majority has yet.
