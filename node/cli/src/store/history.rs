@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ProviderSpec, StoreSite};
+use wattle_contracts::record::{ProviderSpec, StoreInstance, StoreSite};
 use wattle_mesh_core::following::Purpose;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
@@ -21,10 +21,11 @@ pub(crate) use self::summary::for_status;
 use self::summary::{coverage, site_name, state};
 use super::moment::Moment;
 use super::{bytes, is_there, office_copy};
+use crate::NodeArgs;
 use crate::data_access::StoreArgs;
 use crate::output::{print, print_json, table};
 use crate::questions::{Asker, name_unanswered};
-use crate::site::{Consent, declared_app};
+use crate::site::{Consent, SiteArgs, declared_app};
 
 /// The wait for a node's list, and for work that may have to wait for a restore.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -220,6 +221,27 @@ impl FoundFollowers {
         rows.sort_by_key(|row| (row.info.kind, row.info.instance.clone(), row.node));
         Ok(Self { rows, failed })
     }
+}
+
+/// Tells an operator who has deleted `store` that its data is still in a history at this site.
+pub(super) async fn note_remaining(
+    node: &NodeArgs,
+    store: &ComponentId,
+    site: &SiteArgs,
+) -> Result<()> {
+    let nodes: NodesReply = node.client()?.get("/v1/nodes").await?;
+    let asked = office_copy::holders(&nodes).collect();
+    let deleted = StoreInstance { store: store.clone(), site: site.named().map(Into::into) };
+    let query = FollowerQuery { site: deleted.site.clone(), action: FollowerAction::List };
+    let found =
+        FoundFollowers::ask(&Asker::new(node, &nodes)?, &nodes, &asked, store, query).await?;
+    if found.rows.iter().any(|row| row.info.kind == Purpose::History) {
+        eprintln!(
+            "note: its history is kept; to delete that too: wattle store history {store}{} --delete",
+            deleted.site_flag()
+        );
+    }
+    Ok(())
 }
 
 /// The nodes that keep the history which `spec` declares.

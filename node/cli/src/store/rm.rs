@@ -56,6 +56,15 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(super) async fn run(self) -> Result<()> {
+        self.remove().await?;
+        if !self.copies {
+            // The deletion has succeeded, even if this note can't be given.
+            _ = super::history::note_remaining(&self.node, &self.store, &self.site).await;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self) -> Result<()> {
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let mut scope = StoreScope::new(&self.site, &client, &nodes).await?;

@@ -58,6 +58,11 @@ async fn earlier_keys_and_blobs_come_back(mode: &str) {
     let delete = ["store", "history", PRICES, "--delete", "--yes"];
     assert!(node.verb(delete).await.refused().contains("first remove `history`"));
     node.verb(["app", "rm", "album"]).await.ok();
+    let deleted = eventually("the store is deleted", PATIENCE, async || {
+        let answer = node.verb(["store", "rm", PRICES, "--yes"]).await;
+        if answer.code == Some(0) { Ok(answer.stderr) } else { Err(answer.stderr) }
+    });
+    assert!(deleted.await.contains("its history is kept"));
     assert_eq!(get("tea", &good).await.ok().trim(), "200");
     node.verb(delete).await.ok();
     assert!(get("tea", &good).await.refused().contains("no node keeps a history"));
