@@ -61,7 +61,7 @@ use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
 pub(crate) use frame::{SimFrame, answer_size};
 pub(crate) use homes::WitnessMessage;
-pub(crate) use replicas::{Lineages, ReplicaFrame, StoreChanges};
+pub(crate) use replicas::{CopiedState, Lineages, ReplicaFrame, StoreChanges};
 pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
@@ -165,6 +165,8 @@ pub(crate) enum Then {
     Reserved(u64),
     /// A write of a replica's log, with the number of the replica's load and its own.
     Logged(Box<StoreInstance>, u64, u64),
+    /// A new state of a read-only copy.
+    Copied(Box<StoreInstance>),
 }
 
 /// The reason for a wake-up.
@@ -417,7 +419,8 @@ impl Machine {
     /// Handles the completion of a disk write.
     pub(crate) fn written(&mut self, then: Then, is_done: bool, cx: &mut Cx<'_>) {
         match then {
-            Then::Nothing => {}
+            Then::Copied(instance) if is_done => self.copy_written(&instance, cx),
+            Then::Nothing | Then::Copied(_) => {}
             Then::Logged(instance, load, number) => {
                 self.log_written(&instance, (load, number), is_done, cx)
             }

@@ -26,10 +26,10 @@ pub(crate) use self::host_call_queue::{QueuedOutboxCall, QueuedPublication};
 pub use self::possible::Impossible;
 pub(crate) use self::store::disk::DiskStores;
 pub(crate) use self::store::merging::Changes;
-pub(crate) use self::store::server::{StoreServer, StoreStep, migration_status};
+pub(crate) use self::store::server::{StoreServer, StoreStep, migration_status, respond};
 pub use self::store::{
-    MigrationRefusal, SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreFactory,
-    StoreReply, StoreRequest, StoreResponse,
+    COPY_TRANSACTIONS, MigrationRefusal, SimulatedSchema, SimulatedSnapshot, SimulatedStore,
+    StoreCall, StoreContext, StoreFactory, StoreReply, StoreRequest, StoreResponse, StoreSnapshot,
 };
 use wattle_contracts::call::{CallError, ErrorKind};
 pub(crate) use wattle_runtime::{IncomingMessage as Message, TimerFiring};

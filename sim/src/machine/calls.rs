@@ -112,6 +112,7 @@ impl Machine {
         let hedge = options.hedge_millis.map(|millis| Duration::from_millis(millis.into()));
         let (mut phase, mut options) = (CallPhase::First, options);
         let to = match self.serving_node(&route.target, &options) {
+            _ if self.reads_copy(&route, &calling.input, cx.disk) => Some(Ok(self.me)),
             _ if self.replication_of(&route.target).is_some() => {
                 let mode = self.replication_of(&route.target);
                 phase = CallPhase::Replicated(replicated::Following::new(&route, mode));

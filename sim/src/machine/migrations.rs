@@ -18,7 +18,7 @@ const REQUEST_BYTES: usize = 32;
 impl Machine {
     /// Asks for the next schema that the start `number` needs. Returns false if there is none.
     pub(super) fn ask_for_schema(&mut self, number: u64, cx: &mut Cx<'_>) -> bool {
-        let Some(start) = self.scheduler.starts.get_mut(&number) else { return false };
+        let Some(start) = self.scheduler.starts.get(&number) else { return false };
         let is_on_trial = start.request.check.as_ref().is_some_and(|check| check.update.is_some());
         let mut needs = SchemaNeed::of(&self.desired, &start.id, is_on_trial);
         let code = self.settings.code.as_ref().filter(|_| !start.is_fallback);
@@ -28,6 +28,12 @@ impl Machine {
                 .is_some_and(|(code, (schema, _))| code.schema(&need.provider, schema).is_some())
         });
         let Some(need) = start.schemas.next(needs) else { return false };
+        if self.copy_has(&need, cx.disk) == Some(true) {
+            self.continue_start(number, &need, MigrationStatus::Applied, cx);
+            return true;
+        }
+
+        let Some(start) = self.scheduler.starts.get_mut(&number) else { return false };
         // The scenario's own calls have lower numbers.
         let call = cx.rng.random::<u64>() | 1 << 63;
         let (source, request) = (start.id.clone(), StoreRequest::Migrate(need.schema));
@@ -62,14 +68,31 @@ impl Machine {
     ) {
         let asking = self.scheduler.starts.iter_mut().find_map(|(number, start)| {
             let (_, need) = start.asked.take_if(|(asked, _)| *asked == call)?;
-            Some((*number, start, need))
+            Some((*number, need))
         });
-        let Some((number, start, need)) = asking else { return };
+        let Some((number, need)) = asking else { return };
         let status = outcome.as_ref().map_or_else(
             |kind| MigrationStatus::Unreachable(kind.to_string()),
             |results| migration_status(results),
         );
-        match start.schemas.handle(cx.now, &need, status) {
+        let status = match status {
+            MigrationStatus::Applied if self.copy_has(&need, cx.disk) == Some(false) => {
+                MigrationStatus::Running("its copy on this node is catching up".into())
+            }
+            status => status,
+        };
+        self.continue_start(number, &need, status, cx);
+    }
+
+    fn continue_start(
+        &mut self,
+        number: u64,
+        need: &SchemaNeed,
+        status: MigrationStatus,
+        cx: &mut Cx<'_>,
+    ) {
+        let Some(start) = self.scheduler.starts.get_mut(&number) else { return };
+        match start.schemas.handle(cx.now, need, status) {
             Ok(pause) => cx.wake(cx.now.plus(pause), Wake::Compiled(number)),
             Err(why) => self.end_start(number, StartOutcome::Failed(why), cx),
         }

@@ -1,6 +1,7 @@
 //! Replicated stores on a simulated node: the messages between replicas, and the node that serves a store.
 
 mod carried;
+mod copies;
 mod each_side;
 mod groups;
 mod histories;
@@ -19,6 +20,7 @@ use wattle_mesh_core::stores::EpochDirectory;
 use wattle_mesh_core::time::Time;
 
 pub(crate) use self::carried::StoreChanges;
+pub(crate) use self::copies::CopiedState;
 pub(crate) use self::requests::Lineages;
 use super::{Cx, Effect, Machine, Payload};
 
@@ -31,6 +33,8 @@ pub(super) struct SimReplicas {
     groups: BTreeMap<StoreInstance, groups::Group>,
     merging: BTreeMap<ComponentId, each_side::Merging>,
     locators: BTreeMap<ComponentId, locate::Locator>,
+    copies: BTreeMap<StoreInstance, copies::SimCopy>,
+    notices: BTreeMap<StoreInstance, copies::Notices>,
     lineages: Lineages,
     epochs: EpochDirectory,
     /// The earliest time of the next record of histories.
@@ -52,6 +56,7 @@ enum FrameBody {
     Consensus(Message),
     Locate(locate::Search),
     Merge(each_side::Exchanged),
+    Copy(copies::CopyMessage),
 }
 
 impl SimReplicas {
@@ -66,12 +71,15 @@ impl Machine {
         self.reconcile_groups(cx);
         self.record_histories(cx);
         self.reconcile_merging(cx);
+        self.reconcile_copies(cx);
     }
 
     /// Does the work of a replica that is due.
     pub(super) fn replica_due(&mut self, instance: &StoreInstance, cx: &mut Cx<'_>) {
         self.advance_group(instance, cx);
         self.advance_merging(instance, cx);
+        self.advance_copy(instance, cx);
+        self.send_notices(instance, cx);
     }
 
     /// The mode of `store`, if it is declared with replicas.
@@ -109,6 +117,7 @@ impl Machine {
             FrameBody::Consensus(message) => self.on_consensus(from, &instance, message, cx),
             FrameBody::Locate(search) => self.on_search(from, &instance, search, cx),
             FrameBody::Merge(exchanged) => self.on_exchange(from, &instance, exchanged, cx),
+            FrameBody::Copy(message) => self.on_copy_message(from, &instance, message, cx),
         }
     }
 

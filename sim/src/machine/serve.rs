@@ -245,15 +245,42 @@ impl Machine {
         input: &Input,
         cx: &mut Cx<'_>,
     ) -> u64 {
+        let id = self.add_execution(answers, header, call, cx);
+        if !self.begin_guest(id, header, input, cx) {
+            self.make_up(id, header, cx);
+        }
+        id
+    }
+
+    /// Executes a call that this node's read-only copy serves.
+    pub(super) fn execute_on_copy(
+        &mut self,
+        answers: Whom,
+        header: &CallHeader,
+        call: u64,
+        input: &Input,
+        cx: &mut Cx<'_>,
+    ) {
+        let id = self.add_execution(answers, header, call, cx);
+        match self.read_copy(header, input, cx) {
+            Some(step) => self.perform_store_step(id, step, cx),
+            None => self.make_up(id, header, cx),
+        }
+    }
+
+    fn add_execution(
+        &mut self,
+        answers: Whom,
+        header: &CallHeader,
+        call: u64,
+        cx: &mut Cx<'_>,
+    ) -> u64 {
         let target = header.route.target.clone();
         self.serving.next += 1;
         let (id, result) = (self.serving.next, Ok(CallResults::default()));
         self.load.begun(&target, cx);
         self.serving.executing.insert(id, Executing { answers, target, result });
         cx.happens(SimEvent::Executed { call });
-        if !self.begin_guest(id, header, input, cx) {
-            self.make_up(id, header, cx);
-        }
         id
     }
 

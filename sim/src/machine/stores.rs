@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rand::Rng as _;
+use wattle_contracts::id::NodeId;
 use wattle_mesh_core::membership::NodeStatus;
 
 use super::{Cx, Effect, Machine, Then, Wake};
@@ -29,15 +30,8 @@ impl Machine {
         let is_gone = |node| {
             matches!(self.node.status(node), Some(NodeStatus::Unreachable | NodeStatus::Left))
         };
-        let context = StoreContext {
-            node: self.me,
-            now: cx.now,
-            wall: Duration::from_millis(cx.wall.0),
-            waited: Duration::ZERO,
-            time_left: Duration::ZERO,
-            seed: cx.rng.random(),
-            is_gone: &is_gone,
-        };
+        let context = StoreContext { is_gone: &is_gone, ..own_context(self.me, cx) };
+        let provider = self.stores.provider_of(serve);
         if let Some(step) = self.stores.resume(serve, is_disk_full, context) {
             self.perform_store_step(serve, step, cx);
         }
@@ -45,5 +39,21 @@ impl Machine {
             self.step_later(cx);
         }
         self.spread_writes(cx);
+        if let Some(provider) = provider {
+            self.offer_state(&provider, cx);
+        }
+    }
+}
+
+/// The context of work on a store that involves no other node.
+pub(super) fn own_context(node: NodeId, cx: &mut Cx<'_>) -> StoreContext<'static> {
+    StoreContext {
+        node,
+        now: cx.now,
+        wall: Duration::from_millis(cx.wall.0),
+        waited: Duration::ZERO,
+        time_left: Duration::ZERO,
+        seed: cx.rng.random(),
+        is_gone: &|_| false,
     }
 }

@@ -3,6 +3,7 @@
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::NodeCertificate;
 use wattle_mesh_core::bundles::{Arrival, Exchange, Route};
 use wattle_mesh_core::outbox::Batch;
@@ -12,7 +13,7 @@ use super::clock::BEGINNING;
 use super::disk::Op;
 use super::event::SimEvent;
 use crate::bundles::{Accepted, Head, NotTaken, Porter};
-use crate::machine::{StoreChanges, Then};
+use crate::machine::{CopiedState, StoreChanges, Then};
 
 /// A bundle on a stick.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub(crate) struct Bundle {
     head: Head,
     messages: Vec<Batch>,
     stores: Vec<StoreChanges>,
+    /// The states of the stores that have copies. The other end takes those that it needs.
+    states: Vec<(StoreInstance, CopiedState)>,
 }
 
 impl Bundle {
@@ -53,8 +56,11 @@ impl SimulatedMesh {
         for source in self.neighbours(number) {
             self.with(source, |it, cx| it.pack_stores((to, &exchange), &mut stores, cx));
         }
+        let nodes = self.reachable(number).into_iter().filter_map(|it| self.nodes.get(it));
+        let led = nodes.filter_map(|node| node.machine.as_ref()).flat_map(|it| it.led_states());
+        let states = led.map(|(instance, state)| (instance.clone(), state.clone())).collect();
         self.share_exchange(number, to, &exchange);
-        Some(Bundle { head, messages, stores })
+        Some(Bundle { head, messages, stores, states })
     }
 
     /// Checks a bundle, and imports its records. Its confirmations come first, since the records may change subscriptions.
@@ -84,7 +90,10 @@ impl SimulatedMesh {
         let mut stores: Vec<&StoreChanges> = bundle.stores.iter().collect();
         for node in self.neighbours(number) {
             self.with(node, |machine, cx| {
-                stores.retain(|changes| !machine.take_store(changes, cx))
+                stores.retain(|changes| !machine.take_store(changes, cx));
+                for (instance, state) in &bundle.states {
+                    machine.take_state(instance, state, cx);
+                }
             });
         }
         let wall = self.as_porter(number, |porter| porter.wall).ok_or(NotTaken::Interrupted)?;

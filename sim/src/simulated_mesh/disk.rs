@@ -25,6 +25,7 @@ use wattle_mesh_core::rollout::KeptVersions;
 use wattle_mesh_core::versions::Versions;
 
 use self::records::RecordDisk;
+use crate::machine::CopiedState;
 use crate::wasm::DiskStores;
 
 /// A change of the disk's contents.
@@ -81,6 +82,8 @@ pub enum Op {
     Store,
     /// A change of a replica's log.
     Log(Box<StoreInstance>, Box<DiskWrite>),
+    /// A state of a read-only copy, which replaces an older one. `None` deletes the copy.
+    Copy(Box<StoreInstance>, Option<CopiedState>),
 }
 
 /// The durable contents of a node's disk.
@@ -99,6 +102,7 @@ pub struct DiskContents {
     app_versions: BTreeMap<AppName, KeptVersions>,
     stores: DiskStores,
     replicas: BTreeMap<StoreInstance, Saved>,
+    copies: BTreeMap<StoreInstance, CopiedState>,
     bodies: BTreeMap<u64, Arc<[u8]>>,
     log_entries: BTreeMap<String, Vec<u8>>,
     streams: BTreeMap<String, Vec<u8>>,
@@ -136,6 +140,7 @@ impl Disk {
                     | Op::Reserve(_)
                     | Op::LogEntry(..)
                     | Op::Prune(_)
+                    | Op::Copy(_, None)
             )
         });
         if self.is_full && takes_room {
@@ -277,6 +282,11 @@ impl DiskContents {
         &self.replicas
     }
 
+    /// Its read-only copies of stores.
+    pub(crate) fn copies(&self) -> &BTreeMap<StoreInstance, CopiedState> {
+        &self.copies
+    }
+
     /// Whether a message waits for a group here, or is parked.
     pub fn holds(&self, sequence: u64, group: &Group) -> bool {
         let Some(message) = self.messages.get(&sequence) else {
@@ -328,6 +338,12 @@ impl DiskContents {
             }
             Op::Stream(StreamRow { key, value: None }) => _ = self.streams.remove(&key),
             Op::Exchange(peer, exchange) => _ = self.exchanges.insert(peer, *exchange),
+            Op::Copy(instance, Some(state)) => {
+                if self.copies.get(&*instance).is_none_or(|own| state.is_newer_than(own)) {
+                    self.copies.insert(*instance, state);
+                }
+            }
+            Op::Copy(instance, None) => _ = self.copies.remove(&*instance),
             Op::Store => {}
             Op::Log(instance, write) => self.replicas.entry(*instance).or_default().apply(*write),
         }

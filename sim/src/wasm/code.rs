@@ -159,7 +159,7 @@ impl Code {
     }
 
     /// Creates an empty SQL or blob store.
-    pub(super) fn create_store(&self, kind: &ProviderKind) -> Option<Box<dyn SimulatedStore>> {
+    pub(crate) fn create_store(&self, kind: &ProviderKind) -> Option<Box<dyn SimulatedStore>> {
         self.stores?(kind)
     }
 

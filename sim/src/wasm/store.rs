@@ -10,6 +10,7 @@ mod key_value;
 pub(super) mod merging;
 pub(super) mod server;
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,12 @@ use wattle_mesh_core::time::Time;
 
 /// Creates an empty store for a provider, or returns `None` if its backend can't be simulated.
 pub type StoreFactory = fn(&ProviderKind) -> Option<Box<dyn SimulatedStore>>;
+
+/// A committed state of an SQL store, which its copies share.
+pub type StoreSnapshot = Arc<dyn SimulatedSnapshot>;
+
+/// The ids of transactions on a copy begin here, and those on a store stay below.
+pub const COPY_TRANSACTIONS: u64 = 1 << 63;
 
 /// The data of one provider on its home. It outlives the node's process, like a disk. No method may wait, or use the
 /// machine's clock or random source.
@@ -54,8 +61,28 @@ pub trait SimulatedStore: Send {
         Vec::new()
     }
 
+    /// Its committed data, if it can have `copies`. Returns the same one until the data changes.
+    fn snapshot(&mut self) -> Option<StoreSnapshot> {
+        None
+    }
+
+    /// Serves this snapshot from now on, and refuses writes. Open transactions keep theirs.
+    fn serve_copy(&mut self, _: &StoreSnapshot) {}
+
     /// Drops the state that a restart of the node loses.
     fn restart(&mut self) {}
+}
+
+/// The data of a [`StoreSnapshot`].
+pub trait SimulatedSnapshot: Any + Send + Sync {
+    /// Whether these migrations were applied before it was taken.
+    fn has_migrations(&self, migrations: &Migrations) -> bool;
+}
+
+impl std::fmt::Debug for dyn SimulatedSnapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SimulatedSnapshot")
+    }
 }
 
 /// The migrations of one version of a provider.

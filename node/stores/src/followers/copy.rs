@@ -31,7 +31,7 @@ pub(super) enum CopyState {
 
 /// One state of a copy. A transaction that has begun on it sees no later one.
 #[derive(Clone)]
-pub struct LocalCopy(Arc<dyn Databases>);
+pub struct LocalCopy(pub Arc<dyn Databases>);
 
 impl LocalCopy {
     /// Whether it has the last of `migrations` in each database.

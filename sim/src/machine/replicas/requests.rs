@@ -4,18 +4,21 @@
 //! and a read once the leadership is confirmed, so both succeed exactly when real ones would.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use wattle_contracts::call::{CallHeader, ErrorKind};
 use wattle_contracts::consensus::Lineage;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlOperation, SqlRequest};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Recalled, Receipts, RequestTag};
 use wattle_mesh_core::drain::handover_patience;
+use wattle_mesh_core::following::{EffectStamp, Point};
 use wattle_mesh_core::time::Time;
 
+use super::CopiedState;
 use crate::machine::serve::Whom;
 use crate::machine::shutdown::DRAIN_TIMEOUT;
 use crate::machine::{Cx, Machine};
@@ -37,11 +40,18 @@ struct SharedStore {
     data: DiskStores,
     /// The results of recent calls, by their numbers.
     receipts: Arc<Mutex<Receipts<Result<CallResults, ErrorKind>>>>,
+    /// Number of states that its leaders have offered to copies.
+    offered: Arc<AtomicU64>,
 }
 
 /// The time in which this node serves a store.
 pub(super) struct Tenure {
     store: SharedStore,
+    epoch: u64,
+    /// The newest state, if the store has copies.
+    pub(super) head: Option<CopiedState>,
+    /// The migrations that were due for that.
+    pub(super) schema: Option<Digest>,
     last_ticket: u64,
     waiting: BTreeMap<u64, Waiting>,
     /// During a handover, the times at which it stops waiting for transactions: at the earliest, and at the latest.
@@ -75,6 +85,12 @@ impl Lineages {
 }
 
 impl Tenure {
+    /// The name of a new state.
+    pub(super) fn next_point(&self) -> Point {
+        let index = self.store.offered.fetch_add(1, Ordering::Relaxed);
+        Point { index, stamp: EffectStamp { epoch: self.epoch, ..EffectStamp::default() } }
+    }
+
     pub(super) fn drained_at(&self) -> Option<Time> {
         self.drain.map(|(earliest, latest)| earliest.min(latest))
     }
@@ -90,6 +106,9 @@ impl Machine {
         input: &Input,
         cx: &mut Cx<'_>,
     ) {
+        if matches!(answers, Whom::Own(_)) && self.reads_copy(&header.route, input, cx.disk) {
+            return self.execute_on_copy(answers, header, call, input, cx);
+        }
         let store = &header.route.target;
         let is_replicated = self.replication_of(store).is_some() || self.own_group(store).is_some();
         if is_replicated && !self.serves_store(store) {
@@ -128,8 +147,15 @@ impl Machine {
         let Some(replica) = &group.replica else { return };
         let store = self.replicas.lineages.of(replica.meta().lineage);
         self.stores.mount(&instance.store, &store.data);
-        group.tenure =
-            Some(Tenure { store, last_ticket: 0, waiting: BTreeMap::new(), drain: None });
+        group.tenure = Some(Tenure {
+            store,
+            epoch: replica.meta().lineage.generation,
+            head: None,
+            schema: None,
+            last_ticket: 0,
+            waiting: BTreeMap::new(),
+            drain: None,
+        });
         self.changed = true;
         cx.happens(SimEvent::Leads(instance.clone()));
     }

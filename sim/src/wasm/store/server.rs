@@ -23,7 +23,7 @@ use super::disk::{DiskStores, StoreKey};
 use super::key_value::SimulatedKeyValue;
 use super::{
     SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest,
-    StoreResponse,
+    StoreResponse, StoreSnapshot,
 };
 use crate::wasm::http::{pack, unpack};
 use crate::wasm::{CallResults, Code, internal};
@@ -101,6 +101,11 @@ impl StoreServer {
         self.pending.contains_key(&id)
     }
 
+    /// The provider of the request `id`, until that is executed.
+    pub(crate) fn provider_of(&self, id: u64) -> Option<ComponentId> {
+        Some(self.pending.get(&id)?.store.0.clone())
+    }
+
     /// Whether `request` changes the store. The first one creates it.
     pub(crate) fn is_write(&self, provider: &ComponentId, request: &StoreRequest) -> bool {
         let data = self.data_of(provider).lock();
@@ -142,6 +147,25 @@ impl StoreServer {
             true => StoreStep::Flush,
             false => StoreStep::Resume(Duration::ZERO),
         }
+    }
+
+    /// The data of `provider` for its copies. Their statements don't come here, so this applies the `schema` that is due.
+    pub(crate) fn snapshot(
+        &self,
+        (provider, kind): (&ComponentId, &ProviderKind),
+        schema: Option<SimulatedSchema>,
+        code: &Code,
+        context: &StoreContext<'_>,
+    ) -> Option<StoreSnapshot> {
+        let mut data = self.data_of(provider).lock();
+        let store = match data.stores.entry((provider.clone(), SQL_CONTRACT.to_owned())) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(code.create_store(kind)?),
+        };
+        if let Some(schema) = schema {
+            store.migrate(&schema, context);
+        }
+        store.snapshot()
     }
 
     /// The names of the SQL databases that `provider` has on this disk.
@@ -260,7 +284,8 @@ pub(crate) fn migration_status(results: &[u8]) -> MigrationStatus {
     }
 }
 
-fn respond(response: StoreResponse) -> StoreStep {
+/// The step that sends `response`.
+pub(crate) fn respond(response: StoreResponse) -> StoreStep {
     let result = pack(&response.reply, &response.data).map_err(|error| error.kind);
     StoreStep::Respond(REQUEST_TIME + response.takes, result)
 }

@@ -1,6 +1,8 @@
 //! A simulated SQL provider: SQLite in memory, and its open transactions in virtual time.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -8,15 +10,17 @@ use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::provider::{
     SqlDialect, SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
 };
+use wattle_contracts::record::Migrations;
 use wattle_mesh_core::migrations::retry_delay;
 use wattle_mesh_core::time::Time;
 use wattle_node_providers::sql::{
-    Databases as _, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, Migrator, SqlEnvironment,
+    Databases, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, Migrator, SqlEnvironment,
     Transaction, is_over,
 };
+use wattle_node_stores::followers::LocalCopy;
 use wattle_sim::wasm::{
-    MigrationRefusal, SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreReply,
-    StoreRequest, StoreResponse,
+    COPY_TRANSACTIONS, MigrationRefusal, SimulatedSchema, SimulatedSnapshot, SimulatedStore,
+    StoreCall, StoreContext, StoreReply, StoreRequest, StoreResponse, StoreSnapshot,
 };
 
 /// The virtual time after which a migration counts as endless. A real node has no such limit.
@@ -31,7 +35,13 @@ pub(super) struct SimulatedSql {
     last_id: u64,
     /// The schemas that were applied since the node started, or that failed, by the digests of their files.
     migrated: BTreeMap<Digest, (Result<(), MigrationRefusal>, Time)>,
+    /// The last snapshot, until the next write.
+    snapshot: Option<StoreSnapshot>,
+    /// The state that it serves instead of `databases`, if it is a copy.
+    copied: Option<Arc<dyn Databases>>,
 }
+
+struct SqlSnapshot(LocalCopy);
 
 struct SimulatedTransaction {
     owner: (NodeId, ComponentId),
@@ -66,7 +76,8 @@ impl SimulatedSql {
         let StoreRequest::Sql(SqlRequest { database, operation }) = &call.request else {
             return Err(SqlError::new(SqlErrorKind::Other, "this is an SQL database"));
         };
-        let (databases, owner) = (Managed(&self.databases), (call.origin, call.source.clone()));
+        let databases = Managed(self.copied.as_deref().unwrap_or(&self.databases));
+        let owner = (call.origin, call.source.clone());
         let mut take = |id: &u64| {
             self.open.get(id).filter(|open| open.owner == owner)?;
             self.open.remove(id)
@@ -111,6 +122,9 @@ impl SimulatedStore for SimulatedSql {
 
     fn execute(&mut self, call: &StoreCall, context: &StoreContext<'_>) -> Option<StoreResponse> {
         self.end_abandoned(context);
+        if self.snapshot.is_some() && self.is_write(&call.request) {
+            self.snapshot = None;
+        }
         let environment = SqlEnvironment::new(context.wall, context.seed, context.time_left);
         let (result, takes) = environment.run(|| self.handle(call, context).now_or_never());
         let reply = match result? {
@@ -146,6 +160,7 @@ impl SimulatedStore for SimulatedSql {
                 (Err(MigrationRefusal { why, is_fresh }), context.now.plus(retry_delay(takes)))
             }
         };
+        self.snapshot = None;
         self.migrated.insert(digest, (outcome.clone(), until));
         Some((outcome, takes))
     }
@@ -154,9 +169,29 @@ impl SimulatedStore for SimulatedSql {
         self.databases.names().unwrap_or_default()
     }
 
+    fn snapshot(&mut self) -> Option<StoreSnapshot> {
+        if self.snapshot.is_none() {
+            self.snapshot = Some(Arc::new(SqlSnapshot(LocalCopy(self.databases.frozen().ok()?))));
+        }
+        self.snapshot.clone()
+    }
+
+    fn serve_copy(&mut self, snapshot: &StoreSnapshot) {
+        let snapshot: &dyn Any = &**snapshot;
+        self.copied = snapshot.downcast_ref().map(|SqlSnapshot(copy)| Arc::clone(&copy.0));
+        self.last_id = self.last_id.max(COPY_TRANSACTIONS);
+    }
+
     fn restart(&mut self) {
         self.open.clear();
         self.migrated.clear();
+    }
+}
+
+impl SimulatedSnapshot for SqlSnapshot {
+    fn has_migrations(&self, migrations: &Migrations) -> bool {
+        let environment = SqlEnvironment::new(Duration::ZERO, 0, MAX_MIGRATION_TIME);
+        environment.run(|| self.0.has_migrations(migrations).now_or_never()).0 == Some(true)
     }
 }
 
@@ -278,6 +313,22 @@ mod tests {
         assert_eq!(fixture.ask(Op::Begin), Some(Err(SqlErrorKind::Busy)));
         assert_eq!(fixture.ask(Op::Commit(id)), Some(Ok(SqlReply::Done)));
         assert_eq!(fixture.query("SELECT a FROM t"), Ok(vec![SqlValue::Integer(1)]));
+    }
+
+    #[test]
+    fn a_copy_has_only_commits_and_its_transaction_sees_one_state() {
+        let mut store = Fixture::default();
+        let mut copy = Fixture::default();
+        let writing = store.begin_insert();
+        copy.store.serve_copy(&store.store.snapshot().unwrap());
+        let Some(Ok(SqlReply::Begun { transaction, .. })) = copy.ask(Op::Begin) else { panic!() };
+
+        store.ask(Op::Commit(writing)).unwrap().unwrap();
+        copy.store.serve_copy(&store.store.snapshot().unwrap());
+        assert_eq!(copy.query("DELETE FROM t"), Err(SqlErrorKind::Refused));
+        assert_eq!(copy.query("SELECT a FROM t"), Ok(vec![SqlValue::Integer(1)]));
+        let earlier = copy.ask(Op::RunIn(transaction, statement("SELECT a FROM t")));
+        assert!(matches!(earlier, Some(Ok(SqlReply::Rows(found))) if found.rows.is_empty()));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! meanwhile, as they do with a write-ahead log.
 
 mod environment;
+mod frozen;
 
 use std::collections::BTreeMap;
 use std::future::ready;
