@@ -29,6 +29,8 @@ pub(crate) async fn for_status(
     let mut lines = Vec::new();
     let Some(any) = app.providers.first().filter(|_| app.may_ask) else { return Ok((rows, lines)) };
     let declared = declared_app(asker.client(), &any.id).await?;
+    // The rest of `status` leaves a site out once it is closing.
+    let closing = &nodes.closed_sites;
 
     for (name, spec) in
         declared.iter().flat_map(|app| &app.providers).filter(|(_, it)| it.followers.is_some())
@@ -43,9 +45,13 @@ pub(crate) async fn for_status(
 
         let mut asked = followers(Some(spec), nodes, site.as_ref());
         asked.retain(|node| keepers.contains(node) || asker.is_in_range(*node));
+        for node in nodes.nodes.iter().filter(|node| closing.contains(&node.cell)) {
+            asked.remove(&node.id);
+        }
         let site = site.clone().filter(|site| spec.per.as_ref() == Some(&site.label));
         let query = FollowerQuery { site, action: FollowerAction::List };
-        let found = FoundFollowers::ask(asker, nodes, &asked, &store, query).await?;
+        let mut found = FoundFollowers::ask(asker, nodes, &asked, &store, query).await?;
+        found.rows.retain(|row| row.info.instance.cell().is_none_or(|it| !closing.contains(&it)));
         lines.extend(lines_of(&store, &found, nodes));
         rows.extend(found.rows);
     }
