@@ -1,5 +1,7 @@
 //! `wattle sim`, as a user runs it.
 
+mod copies;
+
 use serde_json::Value;
 use wattle_tests::command::wattle;
 use wattle_tests::paths;

@@ -235,10 +235,8 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
     })
     .await;
     eventually("the shop has the price", PATIENCE, async || {
-        let price = run(&["store", "ls", "chain", "--json"]).await;
-        let rows: Vec<Value> = serde_json::from_str(&price.stdout).unwrap_or_default();
-        let has_price = |row: &&Value| row["store"] == "chain/prices" && row["entries"] == 1;
-        holds(rows.iter().filter(has_price).count() == 3, price)
+        let fetched = run(&["store", "history", "chain/catalogue", "--verify"]).await;
+        holds(fetched.code == Some(0), fetched)
     })
     .await;
 

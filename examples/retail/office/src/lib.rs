@@ -6,8 +6,10 @@
 //! | `GET /office` | a line for each shop: its name, its number of sales, and their total |
 
 use wattle_sdk::http::{self, IntoResponse, Request, RequestExt, StatusCode};
-use wattle_sdk::{Result, kv, messages, sql, timers};
+use wattle_sdk::{Result, messages, sql, timers};
 
+const SET_PRICE: &str = "INSERT INTO prices (item, cents) VALUES ($1, $2) \
+                         ON CONFLICT (item) DO UPDATE SET cents = excluded.cents";
 const BOOK: &str =
     "INSERT INTO sales (shop, receipt, day, item, cents) VALUES ($1, $2, $3, $4, $5)";
 const TOTALS: &str = "SELECT shop, count(*), sum(cents) FROM sales GROUP BY shop ORDER BY shop";
@@ -30,7 +32,7 @@ fn route(request: Request) -> impl IntoResponse {
 
 fn set_price(item: &str, cents: &str) -> Result<Option<String>> {
     let Ok(cents) = cents.parse::<u32>() else { return Ok(None) };
-    kv::open("default")?.set(item, cents)?;
+    sql::open("catalogue")?.execute(SET_PRICE, (item, cents))?;
     Ok(Some(format!("{item} {cents}\n")))
 }
 

@@ -5,9 +5,11 @@ use super::*;
 
 #[test]
 fn a_price_is_stored_only_if_it_is_a_number() -> Result<()> {
+    testing::migrate("../catalogue/sql")?;
+    testing::request(route, "POST", "/office/price/tea/100", "")?;
     assert_eq!(testing::request(route, "POST", "/office/price/tea/200", "")?.body(), "tea 200\n");
     assert_eq!(testing::request(route, "POST", "/office/price/tea/free", "")?.status(), 404);
-    assert_eq!(kv::open("default")?.get("tea")?, Some(200));
+    assert_eq!(sql::open("catalogue")?.query::<u32>("SELECT cents FROM prices", ())?, [200]);
     Ok(())
 }
 

@@ -8,8 +8,9 @@
 //! | `GET /health` | the same; fails if the configuration or the database can't be used |
 
 use wattle_sdk::http::{self, IntoResponse, Request, RequestExt, StatusCode};
-use wattle_sdk::{Result, config, kv, messages, sql};
+use wattle_sdk::{Result, config, messages, sql};
 
+const PRICE: &str = "SELECT cents FROM prices WHERE item = $1";
 const ADD_STOCK: &str = "INSERT INTO stock VALUES ($1, $2) ON CONFLICT (item) \
                          DO UPDATE SET count = stock.count + excluded.count RETURNING count";
 const ADD_RECEIPT: &str = "INSERT INTO receipts (item, cents) VALUES ($1, $2) RETURNING id, day";
@@ -29,7 +30,8 @@ fn route(request: Request) -> impl IntoResponse {
 
 /// Sells one item. Returns the receipt, or `None` if the item has no price.
 fn sell(item: &str) -> Result<Option<String>> {
-    let Some(net) = kv::open("default")?.get::<u32>(item)? else { return Ok(None) };
+    let price: Option<u32> = sql::open("catalogue")?.query_optional(PRICE, (item,))?;
+    let Some(net) = price else { return Ok(None) };
     let cents = u64::from(net) * (100 + config::require::<u64>("tax-percent")?) / 100;
     let shop: String = config::require("shop")?;
     sql::open("default")?.transaction(|sale| {

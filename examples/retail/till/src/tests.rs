@@ -4,10 +4,11 @@ use super::*;
 
 fn open_shop() {
     testing::migrate("sql").unwrap();
+    testing::migrate("../catalogue/sql").unwrap();
     testing::use_outbox();
     testing::set_config("shop", "north");
     testing::set_config("tax-percent", 19);
-    kv::open("default").unwrap().set("tea", 200).unwrap();
+    sql::open("catalogue").unwrap().execute("INSERT INTO prices VALUES ('tea', 200)", ()).unwrap();
 }
 
 fn send(method: &str, path: &str) -> (u16, String) {

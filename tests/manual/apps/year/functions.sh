@@ -12,8 +12,8 @@ advance_to() {
 # The project: the example `retail`, with values for each site, and a component that has a secret.
 make_project() {
     mkdir -p "$SCENE/receipts" chain/{build,new,payments} && cd chain || return
-    tar -C "$REPOSITORY/examples/retail" --exclude target -c app.toml till office | tar -x
-    cp "$FILES/apps/year/sites.csv" .
+    tar -C "$REPOSITORY/examples/retail" --exclude target -c app.toml catalogue till office | tar -x
+    cp "$FILES"/apps/year/{prices,sites}.csv .
     cat >>app.toml <<'MANIFEST'
 window = { cron = "0 2 * * *", for = "3h", zone = { from_site = "zone" } }
 
@@ -62,6 +62,17 @@ sales_are_queued() {
 }
 
 has_no_unbooked_sales() { await '^0' wattle store sql chain/shop --csv 'SELECT count(*) FROM wattle_outbox'; }
+
+# Brings the spreadsheet into the catalogue.
+import_prices() { wattle store import chain/catalogue prices.csv --database catalogue --table prices; }
+
+# stock_is right|wrong SITE...: waits for that state. Nothing is ever delivered, so each receipt takes the stock one below zero.
+stock_is() {
+    local site query="SELECT iif(total(count) = -(SELECT count(*) FROM receipts), 'right', 'wrong') AS stock FROM stock"
+    for site in "${@:2}"; do
+        await "^$1" wattle store sql chain/shop --site "$site" --csv "$query" || return
+    done
+}
 
 # Adds a message to the outbox of München that the office can't read.
 add_bad_receipt() {

@@ -257,13 +257,7 @@ pub(crate) const GUESTS: &[Guest] = &[
     Guest {
         file: "retail_office.wasm",
         source: Source::Rust("retail_office"),
-        may_import: &[
-            "wasi:",
-            "wattle:keyvalue/",
-            "wattle:messaging/types@0.1.0",
-            "wattle:sql/",
-            "wattle:timers/",
-        ],
+        may_import: &["wasi:", "wattle:messaging/types@0.1.0", "wattle:sql/", "wattle:timers/"],
         exports: &[
             "wasi:http/incoming-handler@0.2.12",
             "wattle:messaging/incoming-handler@0.1.0",
@@ -280,7 +274,6 @@ pub(crate) const GUESTS: &[Guest] = &[
             "wasi:config/",
             "wasi:http/types",
             "wasi:io/",
-            "wasi:keyvalue/store",
             "wasi:random/",
             // Nodes of 0.3 lack the second version.
             "wattle:messaging/producer@0.1.0",
