@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 
 use crate::threads::Threads;
-use crate::{lines, replicas};
+use crate::{history, lines, replicas};
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
@@ -11,11 +11,12 @@ usage: cargo xtask bench -- -- [--quick] [ROW]...
 Measures all rows, or the named ones:
   results    sale across same-node http websockets durable blobs bodies stores sql messages later
              adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
+  history    copies history-sales restore import all-sites
   lines      tcp quiet quiet-30 thin satellite
              replicas merge idle-stores new-replica backlog bundles
-`results` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
+`results`, `history` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
-WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
+WATTLE_NATS_SERVER, WATTLE_ETCD and WATTLE_LITESTREAM name the programs to compare with; else they are the system's.
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
 A run without --quick writes each section of tests/benches/mesh/results.md of which it has measured all rows.";
 
@@ -82,11 +83,18 @@ impl Command {
                     let threads = threads.context("--helper needs a number of threads")?;
                     return Ok(Self::Helper { role, threads, argument: words.next() });
                 }
+                "history" => options.rows.extend(history::ROWS.map(String::from)),
                 "lines" => options.rows.extend(lines::ROWS.map(String::from)),
                 "results" => options.rows.extend(RESULTS.map(String::from)),
-                row if [&RESULTS[..], &replicas::ROWS, &lines::ROWS, &OTHER_ROWS]
-                    .concat()
-                    .contains(&row) =>
+                row if [
+                    &RESULTS[..],
+                    &replicas::ROWS,
+                    &history::ROWS,
+                    &lines::ROWS,
+                    &OTHER_ROWS,
+                ]
+                .concat()
+                .contains(&row) =>
                 {
                     options.rows.push(word)
                 }

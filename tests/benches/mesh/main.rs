@@ -11,6 +11,7 @@ mod bodies;
 mod bundles;
 mod commands;
 mod composed;
+mod cost;
 mod declared;
 mod durable;
 mod first_call;
@@ -19,6 +20,7 @@ mod framed;
 mod guest_client;
 mod hello;
 mod helper;
+mod history;
 mod idle;
 mod idle_apps;
 mod javascript;
@@ -129,6 +131,8 @@ async fn measure(options: &Options) -> Result<()> {
     }
     let mut replicated = Report::default();
     replicas::measure(options, &mut replicated).await?;
+    let mut followed = Report::default();
+    history::measure(options, &mut followed).await?;
     let mut carried = Report::default();
     if options.wants("bundles") {
         bundles::measure(options, &mut carried).await?;
@@ -179,6 +183,7 @@ async fn measure(options: &Options) -> Result<()> {
         ("Results", report, options.measures_results()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
         ("Bundles", carried, options.measures_all(&["bundles"])),
+        ("History and copies", followed, options.measures_all(&history::ROWS)),
         ("Lines", over_lines, lines.is_ok() && options.measures_all(&lines::ROWS)),
     ] {
         println!("\n{}", report.tables(true));

@@ -58,3 +58,12 @@ pub(crate) fn guest_version(name: &str, version: u32) -> Result<Vec<u8>> {
 pub(crate) fn guest_path(name: &str) -> PathBuf {
     root().join("target/guests").join(name).with_extension("wasm")
 }
+
+/// The size of all files in `folder` and its subfolders, in bytes.
+pub(crate) fn size_below(folder: &Path) -> Result<u64> {
+    let size = |entry: std::io::Result<fs::DirEntry>| {
+        let path = entry?.path();
+        if path.is_dir() { size_below(&path) } else { Ok(path.metadata()?.len()) }
+    };
+    fs::read_dir(folder)?.map(size).sum()
+}

@@ -7,7 +7,7 @@ mod idle;
 mod jetstream;
 mod merge;
 mod pipeline;
-mod trio;
+pub(crate) mod trio;
 
 use anyhow::Result;
 

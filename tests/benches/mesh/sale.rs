@@ -26,6 +26,9 @@ const SET_PRICE: Exchange = Exchange {
     response: Expected::Exactly("tea 100\n"),
 };
 
+/// The folders of the example that have migrations.
+const PARTS: [&str; 3] = ["till", "office", "catalogue"];
+
 const GUESTS: [&str; 2] = ["retail_till", "retail_office"];
 
 /// The example's manifest for one till and one office, with one replica of each store, as the native program has.
@@ -35,12 +38,12 @@ pub(crate) const APP: &str = r#"app = "chain"
 wasm = "retail_till.wasm"
 on = { role = "till" }
 config = { shop = "north", tax-percent = "19" }
-uses = ["shop", "prices", "sales"]
+uses = ["shop", "sales"]
 
 [component.office]
 wasm = "retail_office.wasm"
 on = { role = "office" }
-uses = ["books", "prices"]
+uses = ["books"]
 
 [provider.shop]
 contract = "wattle:sql"
@@ -52,15 +55,29 @@ contract = "wattle:sql"
 migrations = "office-sql"
 on = { role = "office" }
 
-[provider.prices]
-contract = "wasi:keyvalue"
-on = { role = "till" }
+[provider.catalogue]
+contract = "wattle:sql"
+migrations = "catalogue-sql"
+on = { role = "office" }
+copies = { on = { role = "till" } }
 
 [provider.sales]
 contract = "wattle:messaging"
 subjects = ["sales.>"]
 outbox = "shop"
 keep = "until-handled"
+
+[[link]]
+from = "till"
+contract = "wattle:sql"
+name = "catalogue"
+to = "catalogue"
+
+[[link]]
+from = "office"
+contract = "wattle:sql"
+name = "catalogue"
+to = "catalogue"
 
 [[subscribe]]
 component = "office"
@@ -83,7 +100,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 
 async fn without_replicas(options: &Options, report: &mut Report) -> Result<()> {
     let site = Site::at(places::on_disk("sale")?)?;
-    let (till, office) = open_shop(&site).await?;
+    let (till, office) = open_shop(&site, APP).await?;
     count_syncs(options, report, &till).await?;
     // The office is another machine, so its work is not part of a sale. The messages wait for it.
     drop(office);
@@ -115,13 +132,7 @@ async fn count_syncs(options: &Options, report: &mut Report, till: &Node) -> Res
     let gateway = till.http().await?;
     let time = Duration::from_secs(options.pick(10, 1));
     let sales = load::put(gateway, SELL, 1, time).await?.times.len();
-    let sold = receipts(gateway).await?;
-    wait("the office to book them", async || {
-        let booked = count_in(&get(gateway, "bench", "/office").await.text)?;
-        ensure!(booked == sold, "it has {booked} of {sold}");
-        Ok(())
-    })
-    .await?;
+    until_booked(gateway).await?;
 
     let syncs = trace.count()?;
     let each = syncs as f64 / sales as f64;
@@ -147,7 +158,7 @@ async fn with_replicas(options: &Options, report: &mut Report) -> Result<()> {
     // Only paths and labels differ: the role of a benchmark's node is its name.
     let mut manifest = std::fs::read_to_string(places::root().join("examples/retail/app.toml"))?
         .replace(r#"role = "till""#, r#"role = ["till-1", "till-2"]"#);
-    for part in ["till", "office"] {
+    for part in PARTS {
         manifest = manifest
             .replace(&format!("source = \"{part}\""), &format!("wasm = \"retail_{part}.wasm\""))
             .replace(&format!("{part}/sql"), &format!("{part}-sql"));
@@ -203,11 +214,7 @@ async fn compare(
     let (rounds, time) = options.pick((8, Duration::from_secs(1)), (2, Duration::from_millis(500)));
     let sold = std::cell::Cell::new(receipts(gateway).await?);
     for (what, connections, target) in rows {
-        let sell = async |server| {
-            let load = load::put(server, SELL, connections, time).await?;
-            let all = Duration::from_secs_f64(load.times.len() as f64 / load.rate);
-            anyhow::Ok(Timed { all, each: load.times })
-        };
+        let sell = async |server| sell_for(server, connections, time).await;
         let ours = async || {
             sell(gateway).await.inspect(|round| sold.update(|sold| sold + round.each.len()))
         };
@@ -219,23 +226,48 @@ async fn compare(
     Ok(())
 }
 
+/// One round of sales.
+pub(crate) async fn sell_for(
+    server: SocketAddr,
+    connections: usize,
+    time: Duration,
+) -> Result<Timed> {
+    let load = load::put(server, SELL, connections, time).await?;
+    let all = Duration::from_secs_f64(load.times.len() as f64 / load.rate);
+    Ok(Timed { all, each: load.times })
+}
+
+/// Waits until the office has booked all sales of the till at `gateway`.
+pub(crate) async fn until_booked(gateway: SocketAddr) -> Result<()> {
+    let sold = receipts(gateway).await?;
+    wait("the office to book the sales", async || {
+        let booked = count_in(&get(gateway, "bench", "/office").await.text)?;
+        ensure!(booked == sold, "it has {booked} of {sold}");
+        Ok(())
+    })
+    .await
+}
+
 /// Starts a till and an office, and waits until the till sells.
-pub(crate) async fn open_shop(site: &Site) -> Result<(Node, Node)> {
+pub(crate) async fn open_shop(site: &Site, manifest: &str) -> Result<(Node, Node)> {
     let (till, office) = (site.start("till", true).await?, site.start("office", true).await?);
     till.sees(1).await?;
     office.sees(1).await?;
-    deploy(site, APP, &till, &till).await?;
+    deploy(site, manifest, &till, &till).await?;
     Ok((till, office))
 }
 
 /// Applies `manifest` and sets a price through `admin`, and waits until `till` sells.
 async fn deploy(site: &Site, manifest: &str, admin: &Node, till: &Node) -> Result<()> {
-    for part in ["till", "office"] {
+    for part in PARTS {
         let migrations = places::root().join("examples/retail").join(part).join("sql");
         site.sign_folder(&migrations, &format!("{part}-sql"))?;
     }
     site.apply(admin, manifest, &GUESTS)?;
     succeeds(admin.http().await?, SET_PRICE).await?;
+    // Without its copy, a till needs the office for each price.
+    let fetch = ["store", "history", "chain/catalogue", "--verify"];
+    wait("the copies", async || run(&mut site.command(admin, &fetch))).await?;
     succeeds(till.http().await?, SELL).await
 }
 

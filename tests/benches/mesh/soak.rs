@@ -39,7 +39,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let (time, updates) =
         options.pick((Duration::from_secs(3600), 240), (Duration::from_secs(120), 40));
     let site = Site::at(places::on_disk("soak")?)?;
-    let (till, office) = sale::open_shop(&site).await?;
+    let (till, office) = sale::open_shop(&site, sale::APP).await?;
     site.apply(&till, HELLO_APP, &["hello"])?;
     let gateway = till.http().await?;
     wait("the first booking", async || {

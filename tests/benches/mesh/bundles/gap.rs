@@ -1,18 +1,10 @@
 //! An office and a ship that never meet, and the cost of carrying a bundle between them.
 
-use std::fs;
-use std::path::Path;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+use anyhow::Result;
 
-use anyhow::{Result, ensure};
-
-use crate::idle::{status, status_of};
+use crate::cost::Cost;
 use crate::node::{Node, Site, run};
 use crate::places;
-
-/// Interval between two samples of memory.
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The cells `hq` and `ship`, with one node each.
 pub(super) struct Gap {
@@ -27,15 +19,6 @@ pub(super) struct Leg {
     pub(super) bytes: u64,
     pub(super) pack: Cost,
     pub(super) take: Cost,
-}
-
-/// The cost of one command.
-pub(super) struct Cost {
-    pub(super) time: Duration,
-    /// The peak growth of the node's anonymous memory, in KiB.
-    pub(super) node: u64,
-    /// The peak of the command's anonymous memory, in KiB.
-    pub(super) command: u64,
 }
 
 impl Gap {
@@ -65,7 +48,7 @@ impl Gap {
         let path = stick.path().to_string_lossy();
         let pack = self.cost(from, &["bundle", "pack", &path]).await?;
         let take = self.cost(to, &["bundle", "sync", &path, "--no-answer"]).await?;
-        Ok(Leg { bytes: size_below(stick.path())?, pack, take })
+        Ok(Leg { bytes: places::size_below(stick.path())?, pack, take })
     }
 
     async fn start(site: Site) -> Result<Self> {
@@ -79,25 +62,6 @@ impl Gap {
     }
 
     async fn cost(&self, node: &Node, args: &[&str]) -> Result<Cost> {
-        let (before, begun) = (status(node, "RssAnon")?, Instant::now());
-        let mut command = self.site.command(node, args);
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?;
-        let (mut peak, mut command) = (before, 0);
-        while child.try_wait()?.is_none() {
-            peak = peak.max(status(node, "RssAnon")?);
-            // It may have ended just now.
-            command = command.max(status_of(child.id(), "RssAnon").unwrap_or_default());
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
-        }
-        ensure!(child.wait()?.success(), "`wattle {}` failed; see above", args.join(" "));
-        Ok(Cost { time: begun.elapsed(), node: peak - before, command })
+        Cost::of(self.site.command(node, args), &[node]).await
     }
-}
-
-fn size_below(folder: &Path) -> Result<u64> {
-    let size = |entry: std::io::Result<fs::DirEntry>| {
-        let path = entry?.path();
-        if path.is_dir() { size_below(&path) } else { Ok(path.metadata()?.len()) }
-    };
-    fs::read_dir(folder)?.map(size).sum()
 }

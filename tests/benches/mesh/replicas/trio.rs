@@ -131,7 +131,7 @@ impl Trio {
 }
 
 /// Checks that `store` has `count` reachable voters, and returns the id of its leader.
-pub(super) async fn has_voters(node: &Node, store: &str, count: usize) -> Result<Value> {
+pub(crate) async fn has_voters(node: &Node, store: &str, count: usize) -> Result<Value> {
     let stores = node.get("/v1/stores").await?;
     let found = stores.as_array().into_iter().flatten().find(|it| it["store"] == store);
     let set = found.and_then(|it| it.get("replication")).context("the store is not replicated")?;
