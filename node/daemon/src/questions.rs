@@ -352,6 +352,8 @@ impl QuestionService {
 /// Whether `question` uses or changes a store according to its declaration, which must then reach the other node first.
 fn acts_on_declaration(question: &Question) -> bool {
     match question.name.as_str() {
+        // A long step is a part of the file, which is not worth decoding here.
+        RESTORE_STORE_QUESTION if question.arguments.len() > 4096 => false,
         RESTORE_STORE_QUESTION => matches!(question.read(), Ok(RestoreStep::Begin { .. })),
         "assign-store"
         | "copy-store"

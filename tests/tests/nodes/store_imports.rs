@@ -13,6 +13,7 @@ const MANIFEST: &str = r#"app = "shop"
 contract = "wattle:sql"
 migrations = "sql"
 replicas = 2
+during_partition = "majority"
 [provider.plain]
 contract = "wattle:sql"
 on = { name = "b" }
@@ -101,6 +102,7 @@ async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_u
     databases_of_any_layout(&shop).await;
     migrations_travel_and_the_outbox_stays(&shop).await;
     price_lists(&shop).await;
+    no_other_rows_are_lost(&shop).await;
     keys(&shop).await;
 }
 
@@ -201,6 +203,29 @@ async fn price_lists(shop: &Shop) {
     shop.mesh.write("list.csv", "sku,name\n007,black tea\n");
     shop.says(IMPORT, "1 changed").await;
     assert_eq!(shop.sql("shop/books", "SELECT * FROM renamed").await, "name; changed");
+}
+
+async fn no_other_rows_are_lost(shop: &Shop) {
+    let schema = "CREATE TABLE kinds (id integer PRIMARY KEY, code UNIQUE ON CONFLICT REPLACE, parent REFERENCES kinds ON DELETE CASCADE);
+        CREATE TABLE sold (kind REFERENCES kinds);
+        INSERT INTO kinds VALUES (1, 'a', NULL), (2, 'b', 1), (3, 'c', NULL); INSERT INTO sold VALUES (3)";
+    shop.sql("shop/plain", schema).await;
+    for (file, cause) in [
+        ("code\na\nb\nnew\n", "a row of `sold`"),
+        ("id,parent\n2,\n3,\n", "ON DELETE"),
+        ("id,code\n1,a\n2,b\n3,c\n4,b\n", "ON CONFLICT"),
+        ("parent\n1\n", "no primary or unique key"),
+    ] {
+        shop.mesh.write("kinds.csv", file);
+        shop.refuses("import shop/plain kinds.csv --table kinds --replace", cause).await;
+    }
+    for (dump, cause) in
+        [("BEGIN; COMMIT;", "no table"), ("CREATE TABLE t AS SELECT zeroblob(17e6);", "16 MiB")]
+    {
+        shop.mesh.write("bad.sql", dump);
+        shop.refuses("import shop/plain bad.sql --replace", cause).await;
+    }
+    assert_eq!(shop.sql("shop/plain", "SELECT * FROM kinds").await, "1,a, 2,b,1 3,c,");
 }
 
 async fn keys(shop: &Shop) {

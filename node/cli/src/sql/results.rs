@@ -90,7 +90,7 @@ pub(super) fn formula_warning(results: &[StatementResult]) -> Option<String> {
     let headings = results.iter().flat_map(|result| &result.columns);
     let formula = headings.chain(texts).find(|text| is_formula(text))?;
     Some(format!(
-        "warning: a spreadsheet would run text such as `{}` as a formula; for a file that is safe to open, use: \
+        "wattle: warning: a spreadsheet would run text such as `{}` as a formula; for a file that is safe to open, use: \
          wattle store export APP/STORE FILE --table NAME",
         excerpt(formula)
     ))

@@ -44,19 +44,26 @@ impl Export {
         let path = self.file.display();
         let app = declared_app(&self.at.node.client()?, store).await?;
         let spec = spec_of(app.as_ref(), store)?;
-        let usual = if spec.kind.is_sql() { Format::Sqlite } else { Format::Backup };
-        let format = self.content.stated_format(&self.file).unwrap_or(usual);
+        let format = match self.content.stated_format(&self.file) {
+            Some(format) => format,
+            None if !spec.kind.is_sql() && !spec.kind.is_key_value() => Format::Backup,
+            None if self.file.extension().is_some() => bail!(
+                "the ending of {path} is unknown: use .sqlite, .sql, .csv or .backup, or add --format"
+            ),
+            None if spec.kind.is_sql() => Format::Sqlite,
+            None => Format::Backup,
+        };
         self.content.check(format, store, spec)?;
         self.check_file()?;
 
         let scratch = Scratch::new_in(folder_of(&self.file))?;
-        let backup =
-            Backup { store: store.clone(), file: scratch.file("backup"), at: self.at.clone() };
+        // A backup goes straight to its file, which an older copy from the office then does not replace.
+        let file =
+            if format == Format::Backup { self.file.clone() } else { scratch.file("backup") };
+        let backup = Backup { store: store.clone(), file, at: self.at.clone() };
         let (mut outcome, _) = backup.write().await?;
 
-        let draft = scratch.file("export");
         let (details, amount) = if format == Format::Backup {
-            fs::rename(&backup.file, &draft)?;
             entries_of(&outcome, spec)
         } else {
             let size =
@@ -64,15 +71,17 @@ impl Export {
             let records = read_backup(File::open(&backup.file)?, size)?;
             // Its space is free as soon as it has been read.
             fs::remove_file(&backup.file)?;
+            let draft = scratch.file("export");
             let (count, unit) = if spec.kind.is_sql() {
                 let database = self.extract(records, &scratch.file("database")).await?;
                 self.convert(&database, format, &draft).context("nothing was exported")?
             } else {
                 (csv::keys::write(records, self.content.raw, &draft).await?, "key")
             };
+            self.keep(&draft).with_context(|| format!("can't write {path}"))?;
             (json!({ format!("{unit}s"): count }), counted(count, unit))
         };
-        let size = self.keep(&draft).with_context(|| format!("can't write {path}"))?;
+        let size = self.file.metadata()?.len();
 
         // The backup's outcome also says whether the data is that of the office's copy.
         if let Some(fields) = outcome.as_object_mut() {
@@ -133,7 +142,7 @@ impl Export {
         }
         if !others.is_empty() && self.content.table.is_none() {
             eprintln!(
-                "note: this is the database `{wanted}`; export the others with --database: {others}"
+                "wattle: note: this is the database `{wanted}`; export the others with --database: {others}"
             );
         }
         sqlite_file::open(to)
@@ -156,7 +165,7 @@ impl Export {
             let messages = counted(undelivered, "message");
             spinner.suspend(|| {
                 eprintln!(
-                    "note: the outbox with {messages} is left out; wattle store backup includes it"
+                    "wattle: note: the outbox with {messages} is left out; wattle store backup includes it"
                 )
             });
         }
@@ -168,8 +177,8 @@ impl Export {
         Ok((sqlite_file::texts(database, APP_TABLES)?.len() as u64, "table"))
     }
 
-    /// Gives the complete `draft` its name, durably, and returns its size.
-    fn keep(&self, draft: &Path) -> Result<u64> {
+    /// Gives the complete `draft` its name, durably.
+    fn keep(&self, draft: &Path) -> Result<()> {
         let file = File::open(draft)?;
         // A stick's file system has no permissions.
         _ = file.set_permissions(Permissions::from_mode(0o600));
@@ -177,6 +186,6 @@ impl Export {
         self.check_file()?;
         fs::rename(draft, &self.file)?;
         File::open(folder_of(&self.file))?.sync_all()?;
-        Ok(file.metadata()?.len())
+        Ok(())
     }
 }

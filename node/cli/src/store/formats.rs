@@ -187,7 +187,10 @@ impl<'a> TextFile<'a> {
     pub(super) fn open(path: &'a Path) -> Result<Self> {
         let encoding = encoding::detect(BufReader::new(File::open(path)?))?;
         if encoding == WINDOWS_1252 {
-            eprintln!("note: {} is not UTF-8, so it is read as Windows-1252", path.display());
+            eprintln!(
+                "wattle: note: {} is not UTF-8, so it is read as Windows-1252",
+                path.display()
+            );
         }
         Ok(Self { path, encoding })
     }

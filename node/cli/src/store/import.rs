@@ -196,11 +196,14 @@ impl Import {
         let undelivered = drop_outbox(&database)?;
         if undelivered > 0 {
             eprintln!(
-                "note: the file's outbox with {} is left out",
+                "wattle: note: the file's outbox with {} is left out",
                 counted(undelivered, "message")
             );
         }
-        Ok(sqlite_file::texts(&database, APP_TABLES)?.len() as u64)
+        let tables = sqlite_file::texts(&database, APP_TABLES)?.len() as u64;
+        // sqlite3 dumps a misspelt file name as an empty database.
+        ensure!(tables > 0, "it has no table");
+        Ok(tables)
     }
 
     /// Makes sure that `database` says which of the `wanted` migrations it has. They would otherwise all run on it.
@@ -263,7 +266,7 @@ impl Import {
         let upload = Upload { at: &self.at, store: &self.store, home: None, id };
         let digest = upload.send(&file, size).await.context("nothing was imported")?;
 
-        let _spinner = spinner("writing to the store");
+        let _spinner = spinner("writing to the store, which Ctrl-C no longer stops");
         self.step(ImportStep::Finish { upload: id, digest }).await
     }
 

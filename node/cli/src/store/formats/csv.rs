@@ -65,7 +65,7 @@ pub(in crate::store) fn read(
             // Only the store's table converts values.
             _ if !known.is_empty() => "",
             Kind::Integer => "integer",
-            Kind::Decimal => "real",
+            Kind::Real => "real",
             _ => "text",
         };
         format!("{} {declared_type}", quoted(&column.name))
@@ -87,7 +87,7 @@ pub(in crate::store) fn read(
     database.execute_batch("COMMIT")?;
 
     if known.is_empty() {
-        eprintln!("note: the table is new: {}", shown(&format!("{table} ({definitions})")));
+        eprintln!("wattle: note: the table is new: {}", shown(&format!("{table} ({definitions})")));
     }
     Ok(count)
 }

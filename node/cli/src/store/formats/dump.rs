@@ -31,6 +31,9 @@ const SCRIPT_PRAGMAS: [&str; 7] = [
     "writable_schema",
 ];
 
+/// Maximum memory of SQLite in this process, once a script runs.
+const MAX_HEAP_BYTES: usize = 512 << 20;
+
 /// Builds the new database `to` from the dump `from`.
 pub(in crate::store) fn read(from: &Path, to: &Path) -> Result<()> {
     run(&mut TextFile::open(from)?.read()?, to)
@@ -40,13 +43,12 @@ pub(in crate::store) fn read(from: &Path, to: &Path) -> Result<()> {
 pub(super) fn run(script: &mut dyn BufRead, to: &Path) -> Result<()> {
     let mut database = sqlite_file::create(to)?;
     database.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+    database.execute_batch(&format!("PRAGMA hard_heap_limit = {MAX_HEAP_BYTES}"))?;
     database.authorizer(Some(authorize))?;
 
     let mut statements = Statements::new(script);
-    let mut has_begun = false;
     while let Some((line, text)) = statements.read()? {
         let control = SqlControl::parse(&text);
-        has_begun |= matches!(control, Some(SqlControl::Begin { .. }));
         ensure!(
             !matches!(control, Some(SqlControl::End { commit: false, .. })),
             "line {line}: it has a ROLLBACK, with which sqlite3 ends the dump of a damaged database"
@@ -67,10 +69,7 @@ pub(super) fn run(script: &mut dyn BufRead, to: &Path) -> Result<()> {
         }
     }
     ensure!(database.is_autocommit(), "it is truncated: its transaction has no COMMIT");
-    ensure!(
-        has_begun || !texts(&database, "SELECT name FROM sqlite_schema")?.is_empty(),
-        "it creates no table"
-    );
+    ensure!(!texts(&database, "SELECT name FROM sqlite_schema")?.is_empty(), "it creates no table");
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use anyhow::{Context as _, Result, bail, ensure};
 use rusqlite::Connection;
 use rusqlite::config::DbConfig;
+use wattle_contracts::provider::{SqlRows, SqlStatement};
 use wattle_node_providers::sql::{open_file, quoted};
 
 use super::dump;
@@ -15,6 +16,10 @@ use crate::output::{counted, shown};
 
 /// The first bytes of a database.
 pub(super) const MAGIC: &[u8] = b"SQLite format 3\0";
+
+/// The sizes of the headers in a write-ahead log: <https://sqlite.org/walformat.html>.
+const LOG_HEADER_BYTES: u64 = 32;
+const FRAME_HEADER_BYTES: u64 = 24;
 
 /// The layout of a store's database, for a file that is yet to be written.
 const LAYOUT: &str = "PRAGMA page_size = 4096; PRAGMA auto_vacuum = INCREMENTAL";
@@ -56,6 +61,7 @@ pub(in crate::store) fn read(from: &Path, to: &Path) -> Result<()> {
 
     let copy = beside(to, "-original");
     let size = copy_with_log(&from.canonicalize()?, &copy)?;
+    let log_size = beside(&copy, "-wal").metadata().map_or(0, |log| log.len());
     let database = open(&copy).context(DAMAGED)?;
     // This moves the log into the file.
     database.execute_batch("PRAGMA journal_mode = DELETE").context(DAMAGED)?;
@@ -64,6 +70,10 @@ pub(in crate::store) fn read(from: &Path, to: &Path) -> Result<()> {
         database.query_row(layout, [], |row| row.try_into()).context(DAMAGED)?;
     // SQLite would read the missing part of a page as zeros.
     ensure!(size.is_multiple_of(page_size.into()), "it is truncated: it ends within a page");
+    // A crash leaves such a log too.
+    if log_size > 0 && log_size % (u64::from(page_size) + FRAME_HEADER_BYTES) != LOG_HEADER_BYTES {
+        warn("the -wal ends within a page; if it was truncated, the latest commits are missing");
+    }
 
     if encoding != "UTF-8" {
         let script = beside(to, ".sql");
@@ -81,11 +91,15 @@ pub(in crate::store) fn read(from: &Path, to: &Path) -> Result<()> {
 pub(in crate::store) fn adapt(database: &Connection, is_behind: bool) -> Result<()> {
     let schema = || texts(database, "SELECT sql FROM sqlite_schema WHERE sql NOT NULL");
     let before = schema()?;
+    ensure!(
+        before.iter().all(|sql| sql.len() <= SqlStatement::MAX_TEXT),
+        "a statement of its schema is longer than 1 MiB, the limit of a store"
+    );
     if before.iter().any(|sql| sql.contains('"')) {
         database.execute_batch(FIX_QUOTES).context("can't read its schema")?;
         if schema()? != before {
             eprintln!(
-                "note: strings in the schema get single quotes, since double quotes enclose only names in a store"
+                "wattle: note: strings in the schema get single quotes, since double quotes enclose only names in a store"
             );
         }
     }
@@ -111,6 +125,40 @@ pub(in crate::store) fn adapt(database: &Connection, is_behind: bool) -> Result<
             );
             warn(&format!("{problem}, so migrations will fail: {ORPHAN_ADVICE}"));
         }
+    }
+    for table in
+        texts(database, "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0")?
+    {
+        check_table(database, &table)?;
+    }
+    Ok(())
+}
+
+/// Refuses a value that a store could not read, and warns of a constraint or trigger that can't run.
+fn check_table(database: &Connection, name: &str) -> Result<()> {
+    let table = quoted(name);
+    let columns = texts(
+        database,
+        &format!("SELECT name FROM pragma_table_info({})", dump::literal(name.into())),
+    )?;
+    let each = |item: fn(String) -> String| {
+        columns.iter().map(|column| item(quoted(column))).collect::<Vec<_>>().join(", ")
+    };
+
+    let too_large = each(|column| format!("octet_length({column}) > {}", SqlRows::MAX_BYTES));
+    ensure!(
+        !database.prepare(&format!("SELECT 1 FROM {table} WHERE 1 IN ({too_large})"))?.exists([])?,
+        "`{name}` has a value of more than {} MiB, the limit of a store: move it to a blob store",
+        SqlRows::MAX_BYTES >> 20
+    );
+
+    let writes = [
+        format!("INSERT INTO {table} DEFAULT VALUES"),
+        format!("UPDATE {table} SET {}", each(|column| format!("{column} = NULL"))),
+        format!("DELETE FROM {table}"),
+    ];
+    if let Some(error) = writes.iter().find_map(|write| database.prepare(write).err()) {
+        warn(&format!("some writes to `{name}` will fail: {}", reason(&error)));
     }
     Ok(())
 }
@@ -182,5 +230,5 @@ fn orphans(database: &Connection, table: &str) -> Option<String> {
 }
 
 fn warn(text: &str) {
-    eprintln!("warning: {}", shown(text));
+    eprintln!("wattle: warning: {}", shown(text));
 }

@@ -65,6 +65,7 @@ fn a_price_list_that_is_ambiguous_or_damaged_is_refused_with_the_cause() {
         ("sku,stock\r\na,1\r\nb", "line 3: the row ends before"),
         ("stock,sku\n1,\"a", "truncated"),
         ("sku,colour\na,red\n", "`colour` is none of the columns"),
+        ("sku,stock\n\"#N/A\",1\n", "error of a formula"),
         ("a,1\n", "no row of headings"),
     ] {
         let said = prices(file.as_bytes(), SPREADSHEET);

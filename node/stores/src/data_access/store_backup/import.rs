@@ -114,7 +114,10 @@ impl DataAccess {
                 MigrationStatus::Unreachable(why) => {
                     bail!("the data is imported, but not migrated yet: {why}")
                 }
-                _ => return Ok(()),
+                MigrationStatus::NotDeclared | MigrationStatus::NotDue => bail!(
+                    "the data is imported, but the app or the store's node changed before it was migrated; see: wattle status"
+                ),
+                MigrationStatus::Applied => return Ok(()),
             }
         }
     }

@@ -20,6 +20,9 @@ use super::{Column, Style};
 use crate::store::backup::seal;
 use crate::store::formats::sqlite_file;
 
+/// A smaller number is probably in seconds.
+const MIN_EXPIRY_MILLIS: i64 = 100_000_000_000;
+
 /// The expiry is in milliseconds since the Unix epoch.
 fn columns() -> [Column; 4] {
     [
@@ -30,7 +33,7 @@ fn columns() -> [Column; 4] {
     ]
 }
 
-/// Converts the file `from` into the backup `to` of `store`, which provides `contract`. Returns the number of keys.
+/// Converts the file `from` into the backup `to` of `store`, which provides `contract`. Returns the number of keys that have not expired.
 pub(in crate::store) fn read(
     from: &Path,
     style: Style,
@@ -65,7 +68,7 @@ pub(in crate::store) fn read(
             other => text(other)?.context("it has no `value`")?.into_bytes(),
         };
         let expires_at = match row.remove("expires_at") {
-            Some(Value::Integer(millis @ 0..)) => Some(millis.unsigned_abs()),
+            Some(Value::Integer(millis @ MIN_EXPIRY_MILLIS..)) => Some(millis.unsigned_abs()),
             Some(Value::Null) | None => None,
             Some(_) => bail!("`expires_at` must be in milliseconds since 1970"),
         };
@@ -79,10 +82,12 @@ pub(in crate::store) fn read(
         Ok(out.write_all(&value)?)
     })?;
     if expired > 0 {
-        eprintln!("note: keys whose `expires_at` has passed are left out: {expired} of {count}");
+        eprintln!(
+            "wattle: note: keys whose `expires_at` has passed are left out: {expired} of {count}"
+        );
     }
     seal(&out.into_inner()?)?;
-    Ok(count)
+    Ok(count - expired)
 }
 
 /// Writes the keys among the `records` of a backup to the file `to`, and returns their number.

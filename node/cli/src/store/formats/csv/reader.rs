@@ -15,6 +15,9 @@ use crate::site::sheet::cell::excerpt;
 use crate::site::sheet::{MAX_TITLE_ROWS, SEPARATORS};
 use crate::store::formats::TextFile;
 
+/// The labels of a spreadsheet's row of sums.
+const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
+
 pub(super) struct Reader<'a> {
     file: TextFile<'a>,
     separator: u8,
@@ -43,7 +46,7 @@ impl<'a> Reader<'a> {
             match_columns(&headings, known).with_context(|| format!("line {}", headings.line))?;
         if headings.line > 1 {
             eprintln!(
-                "note: the headings are in line {}, and the lines above are left out",
+                "wattle: note: the headings are in line {}, and the lines above are left out",
                 headings.line
             );
         }
@@ -82,7 +85,14 @@ impl<'a> Reader<'a> {
     /// Finds the decimal mark, and for a table that `is_new` the types.
     fn survey(&mut self, is_new: bool) -> Result<()> {
         let mut surveys = vec![Survey::default(); self.columns.len()];
-        self.for_each_record(&mut |_, fields| {
+        let mut totals_line = None;
+        self.for_each_record(&mut |line, fields| {
+            let label = fields
+                .iter()
+                .find(|field| !field.is_blank())
+                .map_or("", |field| field.text.trim_matches([' ', ':']));
+            totals_line =
+                TOTALS.iter().any(|total| label.eq_ignore_ascii_case(total)).then_some(line);
             for ((survey, column), field) in surveys.iter_mut().zip(self.columns()).zip(fields) {
                 let may_be_quoted = !self.style.is_raw && (is_new || column.kind.is_number());
                 if column.kind == Kind::Text || (field.is_quoted && !may_be_quoted) {
@@ -94,13 +104,19 @@ impl<'a> Reader<'a> {
             Ok(())
         })?;
 
+        if let Some(line) = totals_line {
+            eprintln!(
+                "wattle: warning: line {line} looks like a row of totals, and is read like any other"
+            );
+        }
+
         let mut marks = BTreeSet::new();
         let mut has_comma = false;
         for (survey, (_, column)) in surveys.into_iter().zip(&mut self.columns) {
             if is_new {
                 column.kind = survey.kind();
             }
-            if column.kind != Kind::Text {
+            if !matches!(column.kind, Kind::Text | Kind::Other) {
                 has_comma |= survey.has_comma;
                 marks.extend(survey.marks);
             }
@@ -128,11 +144,19 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Files that were joined do. An export quotes each text, so none of its rows counts.
+    /// Files that were joined do. An export quotes each text and no simple heading, so none of its rows counts.
     fn repeats_headings(&self, record: &Record) -> bool {
+        let is_simple = |field: &Field| field.text.chars().all(char::is_alphabetic);
+        let is_no_export = |(field, first): (&Field, &Field)| {
+            if field.is_quoted {
+                first.is_quoted && is_simple(first)
+            } else {
+                !is_number(&field.text)
+            }
+        };
         self.columns.len() > 1
             && record.fields.iter().map(heading).eq(self.headings.fields.iter().map(heading))
-            && record.fields.iter().any(|field| !field.is_quoted && !is_number(&field.text))
+            && record.fields.iter().zip(&self.headings.fields).any(is_no_export)
     }
 
     fn fields_of<'r>(&self, record: &'r Record) -> Result<Vec<&'r Field>> {
@@ -173,7 +197,7 @@ impl Survey {
 
     fn kind(&self) -> Kind {
         match self {
-            Self { has_text: false, has_fraction: true, .. } => Kind::Decimal,
+            Self { has_text: false, has_fraction: true, .. } => Kind::Real,
             Self { has_text: false, has_integer: true, .. } => Kind::Integer,
             _ => Kind::Text,
         }
@@ -192,15 +216,19 @@ fn find_headings(file: &TextFile<'_>, known: &[Column]) -> Result<(u8, Record)> 
     };
 
     let mut candidates = Vec::new();
+    let mut is_wider_below = false;
     for separator in SEPARATORS {
         let mut records = Records::new(file.read()?, separator);
         // With the wrong separator, quotes are invalid.
         let rows = std::iter::from_fn(|| records.read().ok().flatten());
         let rows = rows.filter(|row| !row.fields.iter().all(Field::is_blank)).take(MAX_TITLE_ROWS);
-        let rows = rows.filter(|row| width(row) > 0);
+        let rows: Vec<Record> = rows.filter(|row| width(row) > 0).collect();
+        is_wider_below |= rows.iter().any(|row| width(row) > 1);
+        let rows = rows.into_iter();
         let best = if known.is_empty() {
-            // A row of data may be wider than the headings, so only a single cell counts as a title.
-            rows.min_by_key(|row| width(row) == 1)
+            // A row of data may be wider than the headings. So a title has single cells, and one line unless an empty one follows.
+            let first = rows.zip(1..).filter(|(row, count)| *count <= 2 || row.line > *count);
+            first.map(|(row, _)| row).min_by_key(|row| width(row) == 1)
         } else {
             rows.min_by_key(|row| Reverse(width(row)))
         };
@@ -217,6 +245,11 @@ fn find_headings(file: &TextFile<'_>, known: &[Column]) -> Result<(u8, Record)> 
                 row.line
             )
         }
+        // Two titles would make one column of a whole table.
+        Some((_, row)) if known.is_empty() && width(&row) == 1 && is_wider_below => bail!(
+            "line {} has one heading, but later rows have several fields: remove the title, or create the table first",
+            row.line
+        ),
         Some(found) => Ok(found),
         None if known.is_empty() => bail!("it has no row of headings"),
         None => bail!("it has no row of headings with the names of the columns: {}", names(known)),

@@ -15,6 +15,8 @@ pub(super) const NULL: &str = "\\N";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Integer,
+    Real,
+    /// Exact numbers, which may be codes.
     Decimal,
     Text,
     /// A type such as `date`. SQLite keeps a text, unless that is a number.
@@ -43,7 +45,9 @@ impl Kind {
             Self::Text
         } else if has(&["blob"]) || declared.is_empty() || declared == "any" {
             Self::Any
-        } else if has(&["real", "floa", "doub", "numeric", "number", "decimal", "money"]) {
+        } else if has(&["real", "floa", "doub"]) {
+            Self::Real
+        } else if has(&["numeric", "number", "decimal", "money"]) {
             Self::Decimal
         } else if has(&["bool"]) {
             Self::Integer
@@ -53,7 +57,7 @@ impl Kind {
     }
 
     pub(super) fn is_number(self) -> bool {
-        matches!(self, Self::Integer | Self::Decimal)
+        matches!(self, Self::Integer | Self::Real | Self::Decimal)
     }
 }
 
@@ -79,16 +83,22 @@ impl Style {
         if let Some(text) = marked {
             return Ok(Value::Text(text.into()));
         }
-        if !is_exact && kind != Kind::Decimal && is_damaged(text) {
+        if !self.is_raw && kind != Kind::Real && is_damaged(text) {
             bail!("{}", cell::damage(text).unwrap_or_default());
         }
 
         match kind {
             _ if self.is_raw && field.is_quoted => Ok(Value::Text(text.into())),
-            Kind::Integer | Kind::Decimal => self.read_number(text.trim(), kind),
-            Kind::Other | Kind::Any if !field.is_quoted && is_number(text) => {
-                self.read_number(text, kind)
+            _ if kind.is_number() => self.read_number(text.trim(), kind),
+            Kind::Other if is_plain(text) => {
+                let real: f64 = text.parse()?;
+                ensure!(
+                    !text.contains('.') || real_text(real) == text,
+                    "would become the number {real}: give the column the type text"
+                );
+                Ok(text.parse().map_or(Value::Real(real), Value::Integer))
             }
+            Kind::Any if !field.is_quoted && is_number(text) => self.read_number(text, kind),
             _ => Ok(Value::Text(text.into())),
         }
     }
@@ -153,20 +163,21 @@ pub(super) fn write(value: ValueRef<'_>, kind: Kind, is_raw: bool) -> Result<Str
     })
 }
 
-/// Whether `text` is a number even if its column does not ask for one. A phone number is none.
+/// Whether `text` is a number even if its column does not ask for one.
 pub(super) fn is_number(text: &str) -> bool {
     let is_written_so = is_plain(text)
         || DecimalMark::shown_by(text).is_some()
         || is_plain(&text.replace(',', "."));
-    is_written_so
-        && !is_code(text)
-        && !text.starts_with('+')
-        && (text.matches('.').count() < 2 || text.contains(','))
+    let has_leading_zero = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]);
+    let is_phone_number =
+        text.starts_with('+') || (text.contains(' ') && !text.contains(['.', ',']));
+    let is_address = text.matches('.').count() > 1 && !text.contains(',');
+    is_written_so && !(is_code(text) || has_leading_zero || is_phone_number || is_address)
 }
 
 /// Whether a spreadsheet has written `text` in place of a value. It never writes a small `e`.
 fn is_damaged(text: &str) -> bool {
-    !text.contains('e') && cell::damage(text).is_some()
+    !text.contains(['e', '\n']) && cell::damage(text).is_some()
 }
 
 /// Whether `text` would be taken for a formula, a number, a date or a truth value, or for a marked text.
@@ -175,7 +186,7 @@ fn needs_mark(text: &str, kind: Kind) -> bool {
     let is_numeric = text.contains(|c: char| c.is_ascii_digit())
         && text.chars().all(|c| c.is_ascii_digit() || " .,:/-+%()$€£eE".contains(c));
     let is_truth = ["true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word));
-    kind.is_number() || cell::is_formula(text) || is_numeric || is_truth
+    kind.is_number() || cell::is_formula(text) || is_numeric || is_truth || is_damaged(text)
 }
 
 /// The text in `'0042` or `="0042"`.

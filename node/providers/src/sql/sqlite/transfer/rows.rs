@@ -18,6 +18,10 @@ const UNIQUE_KEYS: &str = "SELECT -2, name, 'BINARY' FROM pragma_table_info(?1) 
       FROM pragma_index_list(?1) AS list, pragma_index_xinfo(list.name) AS part \
       WHERE list.\"unique\" AND NOT list.partial AND part.key ORDER BY 1";
 
+/// The tables with a foreign key to a table.
+const CHILDREN: &str = "SELECT DISTINCT child.name FROM sqlite_schema AS child, pragma_foreign_key_list(child.name) AS key \
+    WHERE child.type = 'table' AND key.\"table\" = ?1 COLLATE NOCASE";
+
 /// The temporary table with the keys of the file.
 const KEYS: &str = "wattle_import_keys";
 
@@ -29,6 +33,8 @@ struct Merge<'a> {
     columns: Vec<Column>,
     /// The columns that identify a row. It is empty if the file has no unique key of the table.
     key: Vec<Column>,
+    /// The tables that refer to it.
+    children: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -52,25 +58,31 @@ pub(super) fn merge(
     statement::begin(connection)?;
     connection.counters().note_transaction();
     let merge = Merge::new(connection.of_component(), file, table).map_err(explain)?;
+    let before = merge.count("1")?;
 
     if !merge.key.is_empty() {
         merge.collect_keys()?;
         if !import.is_raw {
             merge.check_leading_zeros()?;
         }
-    } else if !import.replace && has_rows(merge.database, table).map_err(explain)? {
+    } else if before > 0 && !(import.replace && merge.children.is_empty()) {
+        let other_way =
+            if merge.children.is_empty() { ", or replace all rows with --replace" } else { "" };
         return Err(refused(format!(
             "`{table}` has rows, and the file has no primary or unique key of it by which to match them: add the \
-             key's columns, or replace all rows with --replace"
+             key's columns{other_way}"
         )));
     }
 
     let mut counts = RowCounts::default();
     // First, since a new row may take a unique value from a deleted one.
     if import.replace {
-        counts.deleted = merge.delete_absent().map_err(explain)?;
+        counts.deleted = before - merge.delete_absent()?;
     }
     merge.write_rows(&mut counts)?;
+    if merge.count("1")? < before - counts.deleted + counts.added {
+        return Err(refused("a trigger or an ON CONFLICT clause of the table would delete rows: look for a repeated unique value".into()));
+    }
     statement::end(connection, true).map_err(|error| merge.name_orphan(error))?;
     Ok(counts)
 }
@@ -93,7 +105,9 @@ impl<'a> Merge<'a> {
         database.execute_batch("PRAGMA defer_foreign_keys = ON")?;
 
         let key = find_key(database, name, &columns)?;
-        Ok(Self { database, file, table, columns, key })
+        let mut children = database.prepare(CHILDREN)?;
+        let children = children.query_map([name], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        Ok(Self { database, file, table, columns, key, children })
     }
 
     /// Fills [`KEYS`], whose columns convert and compare values as those of the table do.
@@ -144,16 +158,54 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    fn delete_absent(&self) -> rusqlite::Result<u64> {
+    /// Deletes the rows that the file lacks, and returns the number of the others.
+    fn delete_absent(&self) -> Result<u64, SqlError> {
         let table = &self.table;
-        let mut delete = format!("DELETE FROM {table}");
-        if !self.key.is_empty() {
-            let is_same = list(&self.key, " AND ", |Column { name, collation, .. }| {
-                format!("{KEYS}.{name} = {table}.{name} COLLATE {collation}")
-            });
-            delete += &format!(" WHERE NOT EXISTS (SELECT 1 FROM {KEYS} WHERE {is_same})");
+        let is_same = list(&self.key, " AND ", |Column { name, collation, .. }| {
+            format!("{KEYS}.{name} = {table}.{name} COLLATE {collation}")
+        });
+        let is_kept = if self.key.is_empty() {
+            "0".into()
+        } else {
+            format!("EXISTS (SELECT 1 FROM {KEYS} WHERE {is_same})")
+        };
+        let kept = self.count(&is_kept)?;
+        if kept == self.count("1")? {
+            return Ok(kept);
         }
-        Ok(self.database.execute(&delete, [])? as u64)
+
+        let orphans = self.count_orphans()?;
+        self.database
+            .execute(&format!("DELETE FROM {table} WHERE NOT {is_kept}"), [])
+            .map_err(explain)?;
+        // The commit would be too late: a new row may get the rowid of a deleted one, and with it its references.
+        let mut counts = self.children.iter().zip(orphans).zip(self.count_orphans()?);
+        if let Some(((child, _), _)) = counts.find(|((_, before), after)| after > before) {
+            return Err(refused(format!(
+                "a row of `{child}` would refer to a missing row of {table}: keep that row in the file, or import without --replace"
+            )));
+        }
+        if self.count("1")? != kept {
+            return Err(refused("an ON DELETE action or a trigger would change which rows are deleted: import without --replace first".into()));
+        }
+        Ok(kept)
+    }
+
+    /// The number of the table's rows that meet `condition`.
+    fn count(&self, condition: &str) -> Result<u64, SqlError> {
+        let count = format!("SELECT count(*) FROM {} WHERE {condition}", self.table);
+        self.database
+            .query_row(&count, [], |row| row.get(0))
+            .map(i64::unsigned_abs)
+            .map_err(explain)
+    }
+
+    /// The number of violated foreign keys in each of the children.
+    fn count_orphans(&self) -> Result<Vec<i64>, SqlError> {
+        let count = "SELECT count(*) FROM pragma_foreign_key_check(?1)";
+        let count =
+            |child| self.database.query_row(count, [child], |row| row.get(0)).map_err(explain);
+        self.children.iter().map(count).collect()
     }
 
     /// An upsert would not do: it needs all required columns, and rewrites the index entries of equal values.
@@ -276,7 +328,10 @@ fn find_key(
         let column = columns.iter().find(|column| column.name == name)?;
         Some(Column { collation: quoted(collation), ..column.clone() })
     };
-    let mut keys = parts.chunk_by(|one, next| one.0 == next.0);
+    // Other keys than the primary one may be NULL, and an empty table does not need them.
+    let has_rows = has_rows(database, table)?;
+    let is_needed = |key: &&[(i64, _, _)]| has_rows || key.iter().all(|(rank, _, _)| *rank < 0);
+    let mut keys = parts.chunk_by(|one, next| one.0 == next.0).filter(is_needed);
     Ok(keys.find_map(|key| key.iter().map(in_file).collect()).unwrap_or_default())
 }
 
