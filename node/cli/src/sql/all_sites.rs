@@ -23,7 +23,6 @@ use crate::data_access::{StoreArgs, spec_of};
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app, fetch_roster};
 use crate::store::history::FoundFollowers;
-use crate::store::moment::Moment;
 use crate::store::office_copy::FoundCopies;
 use crate::store::query_string;
 
@@ -93,14 +92,20 @@ pub(super) async fn run(
 
     let mut list = SiteList::new(per, spec, &roster, &nodes, &instances);
     list.check_sites_without_machines(&client, store).await?;
+    let mut histories = None;
+    if let Some(moment) = args.moment {
+        let found = FoundFollowers::at(&asker, &nodes, (store, Some(spec)), None, moment).await?;
+        list.add_closed_since(moment.0, &roster, |site| found.may_have(site));
+        histories = Some(found);
+    }
     let SiteList { mut sites, skipped } = list;
     ensure!(!sites.is_empty(), "no open site has `{store}`; see: wattle store ls");
 
     let collector = Collector::new(&asker, query);
     let mut survey =
         Survey { args, store, spec, nodes: &nodes, asker: &asker, instances, collector };
-    if let Some(moment) = args.moment {
-        survey.ask_histories(&mut sites, moment).await?;
+    if let Some(found) = &histories {
+        survey.ask_histories(&mut sites, found).await?;
     } else {
         survey.ask_sites(&mut sites).await?;
         survey.ask_copies(&mut sites).await?;
@@ -203,10 +208,7 @@ impl Survey<'_> {
         }
     }
 
-    async fn ask_histories(&mut self, sites: &mut [Site], moment: Moment) -> Result<()> {
-        let found =
-            FoundFollowers::at(self.asker, self.nodes, (self.store, Some(self.spec)), None, moment)
-                .await?;
+    async fn ask_histories(&mut self, sites: &mut [Site], found: &FoundFollowers) -> Result<()> {
         for site in sites {
             let response = match found.state_of(Some(&site.id), self.nodes) {
                 Ok((node, state)) => {

@@ -168,6 +168,12 @@ impl FoundFollowers {
         Self::ask(asker, nodes, &asked, store, query).await
     }
 
+    /// Whether a node has a history of `site`, or has not answered.
+    pub(crate) fn may_have(&self, site: &StoreSite) -> bool {
+        !self.failed.is_empty()
+            || self.rows.iter().any(|row| row.info.instance.site.as_ref() == Some(site))
+    }
+
     /// The state that was found for `site`, with its node. The error has the causes that the nodes have named.
     pub(crate) fn state_of(
         &self,

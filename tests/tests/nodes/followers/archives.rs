@@ -58,6 +58,10 @@ async fn a_lost_segment_is_named_and_is_fetched_again_while_the_site_has_it() {
     verified(&keeper, SHOP, 1).await;
     assert_eq!(sales_at(&keeper, &times[2]).await.ok(), "ids\n1_2\n");
 
+    let everywhere =
+        keeper.verb(["sql", SHOP, "--all-sites", "--csv", "--at", &times[1], SALES]).await;
+    assert_eq!(everywhere.ok(), "site,ids\nnorth,1\n");
+
     // Without its site, the history is the office's copy.
     till.stop(PATIENCE).await;
     assert!(sales_at(&keeper, &now().await).await.refused().contains("the history ends at"));

@@ -91,6 +91,24 @@ impl SiteList {
         list
     }
 
+    /// Adds the sites that were still open at `time`, in milliseconds since the Unix epoch, if they `had_store`.
+    pub(super) fn add_closed_since(
+        &mut self,
+        time: u64,
+        roster: &SitesReply,
+        had_store: impl Fn(&StoreSite) -> bool,
+    ) {
+        let was_open = |id: &StoreSite| {
+            roster
+                .sites
+                .iter()
+                .any(|site| site.id.as_str() == id.value && site.closed_at > Some(time))
+        };
+        for site in self.skipped.extract_if(.., |site| was_open(&site.id) && had_store(&site.id)) {
+            self.sites.push(Site { id: site.id, name: site.name, outcome: Outcome::Due });
+        }
+    }
+
     /// Adds the sites that have had `store`, and have lost all their machines. A node lists such a store only on request.
     pub(super) async fn check_sites_without_machines(
         &mut self,
