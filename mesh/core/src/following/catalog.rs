@@ -14,7 +14,7 @@ const OPEN_BYTES: u64 = 32 << 10;
 const MIN_FOLDED_BYTES: u64 = 1 << 20;
 
 /// The time by which a store's clock may be ahead of its follower's and still count as right.
-const MAX_SKEW_MILLIS: u64 = 24 * 3600 * 1000;
+pub(super) const MAX_SKEW_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// The segments of one archive, as one of its writers sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

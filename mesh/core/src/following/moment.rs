@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::catalog::MAX_SKEW_MILLIS;
 use super::{Catalog, Content, Run, Segment, SegmentName};
 
 /// An inclusive range of times, in milliseconds since the Unix epoch.
@@ -107,9 +108,10 @@ impl MomentSearch {
         self.found.dedup_by_key(|(index, _)| *index);
         if let Some(Period { from_ms, to_ms }) = self.run.period().filter(|_| self.found.len() > 1)
         {
-            // A time outside the whole run is that of a clock which was wrong for a while.
-            self.found
-                .retain(|(_, times)| times.iter().all(|time| (from_ms..=to_ms).contains(time)));
+            // A time far outside the whole run is that of a clock which was wrong for a while.
+            let plausible =
+                from_ms.saturating_sub(MAX_SKEW_MILLIS)..=to_ms.saturating_add(MAX_SKEW_MILLIS);
+            self.found.retain(|(_, times)| times.iter().all(|time| plausible.contains(time)));
         }
         match *self.found {
             [(index, _)] => Ok((self.run, index)),

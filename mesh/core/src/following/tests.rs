@@ -128,6 +128,8 @@ fn a_jump_of_the_clock_gives_the_right_state_or_none() {
         assert_eq!([archive.at(now + 5), archive.at(now + 35)], [Ok(0), Ok(3)]);
         assert!(archive.at(now - 1).is_err() && archive.at(now + 41).is_err());
     }
+    let just_set_back = Archive::default().with(&[10, 20, 50, 15, 40], 2);
+    assert_eq!(just_set_back.at(30), Err(Unrestorable::Ambiguous));
     let set_back = Archive::default().with(&[10, 30, 20, 40], 2);
     assert_eq!(
         [15, 25, 35].map(|time| set_back.at(time)),

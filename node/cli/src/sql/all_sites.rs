@@ -8,7 +8,7 @@ mod responses;
 mod sites;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::sleep;
@@ -29,6 +29,9 @@ use crate::store::query_string;
 /// Number of times that a site is asked while its store changes its leader, and the pause in between.
 const ATTEMPTS: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The time after which only one more attempt is made, so that a site that hangs does not hold up the others for long.
+const RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// A site that has the store.
 struct Site {
@@ -115,10 +118,11 @@ pub(super) async fn run(
 
 impl Survey<'_> {
     async fn ask_sites(&mut self, sites: &mut [Site]) -> Result<()> {
+        let begun = Instant::now();
         for attempt in 1..=ATTEMPTS {
+            let is_last = attempt == ATTEMPTS || begun.elapsed() > RETRY_TIME;
             // A site that responds may have newer data than any copy, and may be electing a leader.
-            let troubled =
-                |why| if attempt < ATTEMPTS { Outcome::Due } else { Outcome::Failed(why) };
+            let troubled = |why| if is_last { Outcome::Failed(why) } else { Outcome::Due };
 
             let mut asked = BTreeMap::new();
             for site in sites.iter_mut().filter(|site| matches!(site.outcome, Outcome::Due)) {
@@ -143,8 +147,7 @@ impl Survey<'_> {
                 };
             }
 
-            if attempt == ATTEMPTS || !sites.iter().any(|site| matches!(site.outcome, Outcome::Due))
-            {
+            if is_last || !sites.iter().any(|site| matches!(site.outcome, Outcome::Due)) {
                 break;
             }
             sleep(RETRY_DELAY).await;

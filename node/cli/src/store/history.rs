@@ -74,8 +74,9 @@ impl History {
         let site: Option<StoreSite> = at.site.named().map(Into::into);
 
         // A node that the app no longer names keeps its history.
-        let mut asked = followers(spec, &nodes, site.as_ref());
-        asked.extend(office_copy::holders(&nodes));
+        let selected = followers(spec, &nodes, site.as_ref());
+        let asked: BTreeSet<NodeId> =
+            selected.iter().copied().chain(office_copy::holders(&nodes)).collect();
         let site = site.filter(|_| self.delete || spec.is_none_or(|spec| spec.per.is_some()));
         let ask = |action| {
             FoundFollowers::ask(
@@ -112,6 +113,11 @@ impl History {
             found.rows.retain(|row| !row.info.active);
         }
 
+        for node in selected.into_iter().filter(|_| self.verify) {
+            if !found.rows.iter().any(|row| row.node == node) {
+                found.failed.entry(node).or_insert_with(|| "it has none yet".into());
+            }
+        }
         name_unanswered("histories and copies", &found.failed, &nodes.names());
         ensure!(
             !found.rows.is_empty(),

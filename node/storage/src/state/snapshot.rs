@@ -189,7 +189,7 @@ impl FileChanges {
     /// The files that have changed since the last call. Later reads include those changes.
     pub fn take(&self) -> io::Result<Vec<PathBuf>> {
         // A writer names a file before it changes it.
-        let _no_writer = SNAPSHOTS.write();
+        let _no_writer = pause_writes();
         let mut state = self.0.0.state();
         match &state.failure {
             Some(why) => Err(io::Error::other(why.clone())),

@@ -138,6 +138,11 @@ impl FollowerHost {
             self.data.admit(question, &part, "delete history".into())?;
         }
 
+        if action == FollowerAction::Verify {
+            self.data.refresher.fresh_desired_state();
+            self.add_wanted(&*self.data.state.view()?);
+        }
+
         let covers_copies = matches!(action, FollowerAction::List | FollowerAction::Verify);
         let mut followers = self.followers.all();
         followers.retain(|one| {

@@ -41,7 +41,7 @@ impl SiteOutcome {
     fn preview_lines(&self, title: &str) -> Vec<String> {
         if let (None, Some(why)) = (&self.state, &self.error) {
             return vec![format!(
-                "{title}: no preview, so none of its writes are confirmed ({why})"
+                "{title}: no preview, so only an earlier confirmation of its writes counts ({why})"
             )];
         }
         let Some(preview) = self.preview() else { return vec![self.line(title, None)] };
