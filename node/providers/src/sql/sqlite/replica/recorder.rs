@@ -36,9 +36,6 @@ const COPIES: u64 = 3;
 /// The part of a streamed transaction for which the replicated log needs room too, in bytes.
 const LOGGED_BYTES: u64 = 128 << 20;
 
-/// A transaction with more pages, such as an import, has no large first part, which each replica would hold several times.
-const BULK_PAGES: usize = (64 << 20) / PAGE_BYTES;
-
 /// A large transaction checks the free space after this many frames.
 const FRAMES_PER_CHECK: u64 = 16;
 
@@ -147,8 +144,7 @@ impl Recorder {
         }
 
         let mut stream: Option<Stream<'_>> = None;
-        let mut part_bytes =
-            if pages.len() > BULK_PAGES { limits.part_bytes } else { limits.first_part_bytes };
+        let mut part_bytes = limits.first_part_bytes;
         let database = &view.database;
         let mut encoder = Encoder::new(&database.name, size);
         let (mut old, mut new) = ([0; PAGE_BYTES], [0; PAGE_BYTES]);
