@@ -78,8 +78,13 @@ impl DatabaseFile {
 
     /// Begins a transaction. The caller holds [`Self::lock_writes`].
     pub(super) fn begin_write(&self) -> Result<WriteTransaction> {
-        let database = self.ensure_open()?;
-        let mut transaction = database.begin_write().context("can't begin a transaction")?;
+        let mut begun = self.ensure_open()?.begin_write();
+        // Background work may have failed on a full disk. This write must succeed, or fail with its own cause.
+        if matches!(begun, Err(TransactionError::Storage(StorageError::PreviousIo))) {
+            self.close();
+            begun = self.ensure_open()?.begin_write();
+        }
+        let mut transaction = begun.context("can't begin a transaction")?;
         transaction.set_quick_repair(self.size().is_ok_and(|size| size >= LARGE_FILE_BYTES));
         Ok(transaction)
     }
