@@ -238,9 +238,9 @@ async fn an_operator_declares_what_its_role_allows_and_a_node_key_declares_nothi
         let said = node.apply(&echo).await.refused();
         assert!(said.contains("this mesh has operators"), "{said}");
     }
+    b.sees_running("other/echo", &[&a]).await;
     let said = b.verb(["config", "put", "other/echo", "x=1"]).await.refused();
     assert!(said.contains("this mesh has operators"), "{said}");
-    b.sees_running("other/echo", &[&a]).await;
     // It keeps running, but calling it from another node requires a key.
     assert_eq!(a.call("other/echo", "echo", "[1]").await.unwrap(), "[1]");
     let error = b.call("other/echo", "echo", "[1]").await.unwrap_err();
