@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::Server;
-use crate::{paths, ports};
+use crate::ports;
 
 /// The id of the key `shop`.
 pub const ACCESS_KEY: &str = "GK0123456789abcdef01234567";
@@ -70,7 +70,7 @@ impl Garage {
 
 /// Finds Garage on this machine, or where `cargo xtask setup` installs it.
 pub fn program() -> Option<PathBuf> {
-    let installed = Some(paths::in_repository("target/tools/garage/bin/garage"))
-        .filter(|program| program.is_file());
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/garage/bin");
+    let installed = Some(installed.join("garage")).filter(|program| program.is_file());
     super::program("garage").or(installed)
 }

@@ -49,8 +49,7 @@ impl Moment {
         local: impl FnOnce() -> Option<TimeZone>,
     ) -> Result<Self, MomentError> {
         let text = text.trim();
-        if let Some(age) = text.strip_suffix("ago") {
-            let age = quantity::duration(age.trim()).map_err(|_| MomentError::Malformed)?;
+        if let Ok(age) = quantity::duration(text.strip_suffix("ago").unwrap_or(text).trim()) {
             return Ok(Self(
                 now.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             ));
@@ -129,6 +128,7 @@ mod tests {
             ("2026-12-28T14:00:01.25Z", "2026-12-28T14:00:01.25Z"),
             ("2026-12-28 14:00[Asia/Tokyo]", "2026-12-28T05:00:00Z"),
             ("2026-10-25 02:30+02", "2026-10-25T00:30:00Z"),
+            ("2h", "2026-12-31T22:00:00Z"),
             ("10min ago", "2026-12-31T23:50:00Z"),
         ] {
             assert_eq!(in_berlin(text).unwrap(), utc, "{text}");
@@ -140,6 +140,8 @@ mod tests {
         for (text, why) in [
             ("2026-10-25 02:30", MomentError::Ambiguous("+02".into(), "+01".into())),
             ("2026-03-29 02:30", MomentError::Skipped),
+            ("14:00", MomentError::Malformed),
+            ("1400", MomentError::Malformed),
             ("2026-12-28", MomentError::Malformed),
             ("28.12.2026 14:00", MomentError::Malformed),
             ("2026-12-28 14:00[Mars/Base]", MomentError::UnknownZone),
