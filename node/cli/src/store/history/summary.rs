@@ -8,12 +8,13 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::StoreSite;
 use wattle_mesh_core::following::{Period, Purpose};
 use wattle_node_api::{AppInfo, FollowerAction, FollowerInfo, FollowerQuery, NodesReply};
-use wattle_node_local::timestamp::{self, rfc3339};
+use wattle_node_local::timestamp;
 
 use super::{FollowerRow, FoundFollowers, followers};
 use crate::questions::{Asker, first_few};
 use crate::site::declared_app;
 use crate::status::ago;
+use crate::store::moment::Moment;
 
 /// Maximum number of lines about one store in `wattle status`.
 const MAX_LINES: usize = 8;
@@ -129,11 +130,14 @@ pub(super) fn site_name(info: &FollowerInfo, nodes: &NodesReply) -> Option<Strin
     )
 }
 
-/// The times for which it has data. Each is rounded to a second within its period.
+/// The times for which it has data. Each is rounded to a second within its period, if that has one.
 pub(super) fn coverage(info: &FollowerInfo) -> String {
     let period = |period: &Period| {
-        let from = period.from_ms.next_multiple_of(1000).min(period.to_ms);
-        format!("from {} to {}", rfc3339(from), rfc3339(period.to_ms))
+        let (from, to) = match period.from_ms.next_multiple_of(1000) {
+            from if from <= period.to_ms => (from, period.to_ms / 1000 * 1000),
+            _ => (period.from_ms, period.to_ms),
+        };
+        format!("from {} to {}", Moment(from), Moment(to))
     };
     match (info.kind, info.periods.last()) {
         (_, None) => "not complete yet".into(),
@@ -142,7 +146,7 @@ pub(super) fn coverage(info: &FollowerInfo) -> String {
         }
         (Purpose::History, Some(_)) => {
             let periods: Vec<String> = info.periods.iter().map(period).collect();
-            format!("restorable {}", periods.join(", and after a GAP "))
+            format!("restorable {}", periods.join(", then a GAP, and restorable again "))
         }
     }
 }
