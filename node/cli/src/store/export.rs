@@ -17,7 +17,8 @@ use wattle_node_stores::data_access::{BackupRecord, read_backup};
 
 use super::backup::{Backup, folder_of};
 use super::bytes;
-use super::formats::{ContentArgs, Format, Scratch, csv, dump, entries_of, sqlite_file};
+use super::formats::{ContentArgs, Format, csv, dump, entries_of, sqlite_file};
+use super::scratch::Scratch;
 use crate::data_access::{StoreArgs, spec_of};
 use crate::output::{counted, print_outcome, spinner};
 use crate::site::declared_app;

@@ -7,17 +7,15 @@ pub(super) mod sqlite_file;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use encoding_rs::{Encoding, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::SqlRequest;
 use wattle_contracts::record::ProviderSpec;
@@ -28,9 +26,6 @@ use crate::site::sheet::encoding;
 
 /// The first bytes of files from gzip, zstd and xz.
 const COMPRESSED: [&[u8]; 3] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ"];
-
-/// The exit status after Ctrl-C.
-const INTERRUPTED: i32 = 130;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
@@ -60,9 +55,6 @@ pub(super) struct ContentArgs {
     #[arg(long)]
     pub(super) raw: bool,
 }
-
-/// A folder for temporary files, which is deleted when the command ends, also after Ctrl-C.
-pub(super) struct Scratch(TempDir);
 
 /// A file of text in any encoding that spreadsheets and shells write.
 pub(super) struct TextFile<'a> {
@@ -158,29 +150,6 @@ pub(super) fn entries_of(outcome: &Value, spec: &ProviderSpec) -> (Value, String
     let count = outcome.get("entries").and_then(Value::as_u64).unwrap_or_default();
     let unit = unit_of(spec);
     (json!({ format!("{unit}s"): count }), counted(count, unit))
-}
-
-impl Scratch {
-    pub(super) fn new_in(parent: &Path) -> Result<Self> {
-        let mut builder = tempfile::Builder::new();
-        builder.prefix(".wattle-").permissions(fs::Permissions::from_mode(0o700));
-        let folder = builder
-            .tempdir_in(parent)
-            .with_context(|| format!("can't write to {}", parent.display()))?;
-
-        let path = folder.path().to_owned();
-        tokio::spawn(async move {
-            if tokio::signal::ctrl_c().await.is_ok() {
-                _ = fs::remove_dir_all(path);
-                std::process::exit(INTERRUPTED);
-            }
-        });
-        Ok(Self(folder))
-    }
-
-    pub(super) fn file(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
 }
 
 impl<'a> TextFile<'a> {

@@ -18,7 +18,8 @@ use wattle_node_providers::sql::{APP_TABLES, drop_outbox, record_migrations, rec
 use super::backup::{Restore, note_inbox};
 use super::bytes;
 use super::formats::csv::{self, Column, DecimalMark, Style};
-use super::formats::{ContentArgs, Format, Scratch, dump, entries_of, sqlite_file};
+use super::formats::{ContentArgs, Format, dump, entries_of, sqlite_file};
+use super::scratch::Scratch;
 use super::upload::Upload;
 use crate::data_access::{StoreArgs, spec_of};
 use crate::output::{counted, print_outcome, spinner};

@@ -10,7 +10,7 @@ use crate::data_access::{StoreArgs, spec_of};
 use crate::output::print_outcome;
 use crate::site::{SiteArgs, declared_app};
 use crate::store::backup::{Backup, Restore, amount, unit_of};
-use crate::store::formats::Scratch;
+use crate::store::scratch::Scratch;
 
 /// A copy that replaces all data of its destination.
 pub(super) struct SnapshotCopy<'a> {

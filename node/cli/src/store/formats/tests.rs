@@ -1,3 +1,5 @@
+use std::fs;
+
 use proptest::prelude::*;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};

@@ -1,0 +1,37 @@
+//! The temporary files of commands that carry a whole store.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use tempfile::TempDir;
+
+/// The exit status after Ctrl-C.
+const INTERRUPTED: i32 = 130;
+
+/// A folder for temporary files, which is deleted when the command ends, also after Ctrl-C.
+pub(super) struct Scratch(TempDir);
+
+impl Scratch {
+    pub(super) fn new_in(parent: &Path) -> Result<Self> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(".wattle-").permissions(fs::Permissions::from_mode(0o700));
+        let folder = builder
+            .tempdir_in(parent)
+            .with_context(|| format!("can't write to {}", parent.display()))?;
+
+        let path = folder.path().to_owned();
+        tokio::spawn(async move {
+            if tokio::signal::ctrl_c().await.is_ok() {
+                _ = fs::remove_dir_all(path);
+                std::process::exit(INTERRUPTED);
+            }
+        });
+        Ok(Self(folder))
+    }
+
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+}
