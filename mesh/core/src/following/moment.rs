@@ -82,7 +82,8 @@ impl MomentSearch {
         let whole_from = segment.from.newest().index;
         let mut state = segment.from.last;
         for change in changes {
-            let (from, to) = (state.stamp.time, change.point.stamp.time);
+            let from = state.stamp.time;
+            let to = change.point.stamp.time;
             if state.index >= whole_from && (from..to).contains(&self.time) {
                 self.found.push((state.index, [from, to]));
             }

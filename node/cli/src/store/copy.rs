@@ -63,7 +63,8 @@ impl Copy {
             return copy.run().await;
         }
 
-        let (asker, names) = (Asker::new(&self.at.node, &nodes)?, nodes.names());
+        let asker = Asker::new(&self.at.node, &nodes)?;
+        let names = nodes.names();
         let path = format!("/v1/stores/{}/{}/copy", self.from.app, self.from.name);
         let plan = PlanCopy { to: self.to.clone(), switch: self.switch, site };
         let plan: CopyPlan = client.post(&path, &plan).await?;

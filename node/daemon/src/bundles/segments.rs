@@ -219,7 +219,8 @@ impl Cargo for SegmentCargo {
         let known = furthest(&turn.known.ours, &section.name, |node| self.is_reachable(node));
         let any = || {
             let (purpose, instance) = parse_name(&section.name)?;
-            let (view, cell) = (self.state.view().ok()?, self.state.cell());
+            let view = self.state.view().ok()?;
+            let cell = self.state.cell();
             let near = view.alive().filter(|node| {
                 node.cell == cell && self.host.may_follow(node.id, purpose, &instance)
             });

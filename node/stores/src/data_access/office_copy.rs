@@ -134,7 +134,8 @@ impl DataAccess {
             CopyData::Carried(current) => return Ok(Some((*current, None))),
             CopyData::Replica(replica) => replica,
             CopyData::Past(past) => {
-                let (access, contract) = (self.clone(), past.contract().to_owned());
+                let access = self.clone();
+                let contract = past.contract().to_owned();
                 let restored = self.followers.restore_past(&past).await?;
                 let lines = lines_of(move |out| async move {
                     access.send_past(&past, &restored, out).await.map(Some)

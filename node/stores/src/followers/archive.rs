@@ -301,7 +301,8 @@ impl Archive {
         let last = |run: Option<&Run>| {
             run.filter(|run| Some(run.id) != self.unfit && !run.has_lost_base())?.last().copied()
         };
-        let (current, whole) = (last(self.catalog.current()), last(self.catalog.newest_whole()));
+        let current = last(self.catalog.current());
+        let whole = last(self.catalog.newest_whole());
         self.progress = self.end_of(current).await?;
         self.head = self.end_of(whole).await?.map(|end| end.last);
 

@@ -62,7 +62,8 @@ impl FollowerHost {
         }
 
         for follower in self.followers.all() {
-            let (purpose, instance) = (follower.id.purpose, &follower.id.instance);
+            let purpose = follower.id.purpose;
+            let instance = &follower.id.instance;
             let has_store = holders
                 .iter()
                 .any(|(_, own, holder)| own == instance && matches!(holder, Holder::Store { .. }));

@@ -73,7 +73,8 @@ impl FollowerHost {
     /// The followers that may use this node as their source, and were not told yet. They count as told from now on.
     fn untold(&self, instance: &StoreInstance) -> Vec<NodeId> {
         let state = &self.data.state;
-        let (view, cell) = (state.view().unwrap_or_default(), state.cell());
+        let view = state.view().unwrap_or_default();
+        let cell = state.cell();
         let is_leader =
             self.data.providers.replicas().source_role(instance) == Some(SourceRole::Leader);
         let mut nodes: Vec<_> = view

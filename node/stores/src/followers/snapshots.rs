@@ -115,7 +115,8 @@ impl Snapshots {
         let mut all = lock(&self.0);
         let known = all.remove(&key).filter(|offer| offer.confirmation == confirmation);
         let taking = known.map(|offer| offer.taking).unwrap_or_else(|| {
-            let (data, instance) = (data.clone(), key.0.clone());
+            let data = data.clone();
+            let instance = key.0.clone();
             let task = spawn_blocking(move || {
                 take(&data, &instance).map_err(|error| format!("{error:#}"))
             });

@@ -85,7 +85,8 @@ impl ReplicaHost {
             _ => return Ok(answer),
         };
 
-        let (last, newest) = (from.last, from.newest());
+        let last = from.last;
+        let newest = from.newest();
         if let Some((_, cursor)) = from.piece.clone() {
             // Another replica may be replaying its log over newer data.
             let Some(machine) = machine.filter(|_| tenure.is_some()) else { return Ok(answer) };

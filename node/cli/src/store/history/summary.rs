@@ -90,7 +90,8 @@ fn lines_of(store: &ComponentId, found: &FoundFollowers, nodes: &NodesReply) -> 
     let copies: Vec<_> = active().filter(|row| row.info.kind == Purpose::Copy).collect();
     if let Some(oldest) = copies.iter().min_by_key(|row| row.info.periods.last().map(|it| it.to_ms))
     {
-        let (count, node) = (copies.len(), names.short(oldest.node));
+        let count = copies.len();
+        let node = names.short(oldest.node);
         lines.push(format!(
             "{}: oldest of {count} copies, on {node}: {}",
             store.name,

@@ -27,7 +27,7 @@ pub(super) struct Reader<'a> {
     style: Style,
 }
 
-/// What the fields of one column look like.
+/// The kinds of values found in one column.
 #[derive(Clone, Default)]
 struct Survey {
     has_integer: bool,
