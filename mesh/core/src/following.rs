@@ -1,4 +1,4 @@
-//! Follows the changes of a store from outside its replicas, for its `history` and its `copies`.
+//! Follows the changes of a store from outside its replicas, for its `history`, its `copies` and its `office_copy`.
 //!
 //! The leader [stamps](EffectStamp) each effect, which makes the state after it a [`Point`] that is the same on every node. A
 //! follower keeps [`Segment`]s. They form *runs*: a *base* with all the data, and then each change. See
@@ -33,10 +33,12 @@ pub enum Purpose {
     History,
     /// It reads the newest state.
     Copy,
+    /// It keeps the state of an offline site's last bundle.
+    OfficeCopy,
 }
 
 impl Purpose {
-    /// All purposes.
+    /// The purposes of the followers that labels select. The node that takes a bundle has the office's copy.
     pub const ALL: [Self; 2] = [Self::Copy, Self::History];
 
     /// The newest declaration that gives `store` such followers. During an update, a rollback may need the earlier one.
@@ -50,6 +52,7 @@ impl Purpose {
         versions.filter_map(|app| app.providers.get(&store.name)).find(|spec| match self {
             Self::History => spec.history().is_some(),
             Self::Copy => spec.copies().is_some(),
+            Self::OfficeCopy => spec.office_copy,
         })
     }
 
@@ -60,6 +63,7 @@ impl Purpose {
             && match self {
                 Self::History => spec.history().is_some_and(|history| history.on.matches(labels)),
                 Self::Copy => spec.is_copied_to(labels) && instance.is_used_by(labels),
+                Self::OfficeCopy => false,
             }
     }
 
@@ -67,7 +71,7 @@ impl Purpose {
     pub fn word(self) -> &'static str {
         match self {
             Self::History => "history",
-            Self::Copy => "copy",
+            Self::Copy | Self::OfficeCopy => "copy",
         }
     }
 }

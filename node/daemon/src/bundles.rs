@@ -11,6 +11,7 @@ mod each_side;
 mod error;
 mod exchanges;
 mod files;
+mod followed;
 mod inbox_checks;
 mod journal;
 mod logs;
@@ -18,10 +19,8 @@ mod messages;
 mod pack;
 mod protocol;
 mod secrets;
-mod segments;
 mod staging;
 mod status;
-mod store_copy;
 mod store_frames;
 mod take;
 
@@ -45,12 +44,11 @@ pub(crate) use self::each_side::EachSideCargo;
 pub(crate) use self::error::BundleError;
 use self::exchanges::Exchanges;
 pub(crate) use self::files::Files;
+pub(crate) use self::followed::{Carrier, OfficeCopyCargo, SegmentCargo};
 pub(crate) use self::logs::{LogCargo, LogCopies};
 pub(crate) use self::messages::MessageCargo;
 pub(crate) use self::pack::STALL_TIMEOUT;
 pub(crate) use self::secrets::SecretCargo;
-pub(crate) use self::segments::SegmentCargo;
-pub(crate) use self::store_copy::StoreCopyCargo;
 
 /// Packs and takes bundles, and supplies this node's share to the neighbour that does.
 pub(crate) struct Bundles {

@@ -39,8 +39,8 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 use crate::apps::{NodeValues, Replicas, ValueSources};
 use crate::artifacts::ArtifactLoader;
 use crate::bundles::{
-    AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
-    SecretCargo, SegmentCargo, StoreCopyCargo,
+    AuditCargo, Bundles, Cargo, Carrier, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
+    OfficeCopyCargo, SecretCargo, SegmentCargo,
 };
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
 use crate::deploy::Deployer;
@@ -297,6 +297,7 @@ impl Node {
         ));
         let spool = data_dir.bundles().join("spool");
         let log_cargo = Arc::new(LogCargo::new(state.clone(), logs.clone(), spool, log_copies));
+        let carrier = Carrier::new(data.clone(), followers.clone(), data_dir.bundles());
         // In the order of their importance.
         let cargo: Vec<Arc<dyn Cargo>> = vec![
             Arc::new(SecretCargo {
@@ -310,17 +311,8 @@ impl Node {
                 host: providers.each_side().clone(),
                 folder: data_dir.bundles(),
             }),
-            Arc::new(StoreCopyCargo {
-                state: state.clone(),
-                data: data.clone(),
-                folder: data_dir.bundles(),
-            }),
-            Arc::new(SegmentCargo {
-                state: state.clone(),
-                refresher: refresher.clone(),
-                host: followers.clone(),
-                folder: data_dir.bundles(),
-            }),
+            Arc::new(OfficeCopyCargo(carrier.clone())),
+            Arc::new(SegmentCargo(carrier)),
             Arc::new(AuditCargo::new(state.clone(), audit.clone(), data_dir.clone())),
             log_cargo.clone(),
         ];

@@ -181,6 +181,9 @@ pub fn embedded(folder: &Path) -> Result<Arc<dyn Containers>, SettingsError> {
     }
 }
 
+/// Whether this build has the embedded backend.
+pub const HAS_EMBEDDED: bool = cfg!(feature = "files");
+
 /// The containers in the `folder` of a running replica, for reading. `None` in a build without the embedded backend.
 pub fn of_replica(folder: &Path) -> Option<Arc<dyn Containers>> {
     #[cfg(feature = "files")]

@@ -23,12 +23,10 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
-pub use self::store_backup::Uploads;
-pub use self::store_backup::format::{DataOrigin, Record as BackupRecord, read_backup};
-pub(crate) use self::store_backup::format::{
-    Head as BackupHead, Section, VERSION as BACKUP_VERSION,
-};
+pub use self::store_backup::format::{DataOrigin, Record as BackupRecord, Section, read_backup};
+pub(crate) use self::store_backup::format::{Head as BackupHead, VERSION as BACKUP_VERSION};
 pub use self::store_backup::going_back::{Pauses, RestorePoints};
+pub use self::store_backup::{Uploads, read_records};
 use crate::ProviderAccess;
 use crate::followers::Followers;
 use crate::office_copies::OfficeCopies;

@@ -13,6 +13,7 @@ mod protocol;
 mod questions;
 mod restored;
 mod snapshots;
+mod taker;
 mod tend;
 mod upkeep;
 
@@ -28,7 +29,7 @@ use wattle_mesh_core::following::Purpose;
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
 
-pub use self::carried::{Holder, Packer, Taker};
+pub use self::carried::{Holder, Packer};
 pub use self::copy::LocalCopy;
 use self::follower::{Follower, Identity};
 pub(crate) use self::news::News;
@@ -37,6 +38,8 @@ pub(crate) use self::protocol::{Answer, Want};
 pub(crate) use self::questions::Past;
 pub(crate) use self::restored::Restored;
 use self::snapshots::Snapshots;
+pub use self::snapshots::snapshot_tag;
+pub use self::taker::{MissingBase, Taker};
 pub use self::tend::run;
 use crate::ProviderAccess;
 use crate::data_access::{DataAccess, Uploads};

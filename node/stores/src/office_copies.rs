@@ -2,8 +2,9 @@
 //!
 //! Each has a name like that of a provider, and a folder with numbered *generations*. The highest is current; the others
 //! stay while a site may still build on them. A generation has the records of a store's backup, an [`About`] in JSON, and
-//! the length of that.
+//! the length of that. If the copy follows the store's log, the folder also has the archive from which the next one is made.
 
+mod draft;
 mod splitter;
 
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{CellName, ComponentId, Digest};
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::following::Point;
 use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_api::OfficeCopy;
 use wattle_node_local::data_dir::{DataDir, make_private_folder};
@@ -25,6 +27,7 @@ use wattle_node_local::store_report::StoreSize;
 use wattle_node_local::timestamp;
 use wattle_node_storage::state::Reserve;
 
+pub use self::draft::{Draft, Records};
 pub use self::splitter::{MAX_PIECE, Splitter};
 use crate::asides::derived_name;
 use crate::data_access::{BACKUP_VERSION, BackupHead, DataOrigin, Section};
@@ -44,6 +47,9 @@ const MAX_ABOUT: u64 = 64 << 10;
 
 /// The start of the names of drafts and extracted databases, which a node's backup omits.
 const TEMPORARY: &str = ".tmp";
+
+/// The folder of a copy's archive. A backup omits that too: without it, the site sends all data once more.
+const ARCHIVE: &str = ".tmp-archive";
 
 /// The folder of all copies.
 #[derive(Clone)]
@@ -70,6 +76,9 @@ pub struct About {
     /// The reports about the site's closing that had been made when it was taken.
     #[serde(default, skip_serializing_if = "ReportDates::is_empty")]
     pub reports: ReportDates,
+    /// Its state in the store's log, if it was restored from segments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<Point>,
 }
 
 /// An open generation.
@@ -81,14 +90,6 @@ pub struct Generation {
     pub records: Section,
     folder: PathBuf,
     number: u64,
-}
-
-/// A generation that is being written. Dropping it deletes it.
-pub struct Draft {
-    folder: PathBuf,
-    file: NamedTempFile,
-    splitter: Splitter,
-    reserve: Reserve,
 }
 
 /// The numbers of the files in `folder`, highest first.
@@ -116,11 +117,6 @@ impl OfficeCopies {
         Self(data_dir.bundles().join("store-copies"))
     }
 
-    /// The copies in a temporary `folder`.
-    pub(crate) fn temporary(folder: &Path) -> Self {
-        Self(folder.to_owned())
-    }
-
     /// The name of the copy of `instance` from `cell`.
     pub fn name_of(instance: &StoreInstance, cell: &CellName) -> Result<ComponentId> {
         let site = instance.site.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -139,7 +135,7 @@ impl OfficeCopies {
     }
 
     /// The current generation of the copy `name`; `None` for any other name.
-    pub(crate) fn current(&self, name: &ComponentId) -> Option<Generation> {
+    pub fn current(&self, name: &ComponentId) -> Option<Generation> {
         self.kept(name).into_iter().next()
     }
 
@@ -159,12 +155,16 @@ impl OfficeCopies {
     pub fn draft(&self, name: &ComponentId) -> Result<Draft> {
         let folder = self.folder(name);
         make_private_folder(&folder)?;
-        for name in names_in(&folder).filter(|name| name.starts_with(TEMPORARY)) {
+        for name in names_in(&folder).filter(|name| name.starts_with(TEMPORARY) && name != ARCHIVE)
+        {
             _ = fs::remove_file(folder.join(name));
         }
-        let (file, reserve) =
-            (NamedTempFile::with_prefix_in(TEMPORARY, &folder)?, Reserve::of(&folder));
-        Ok(Draft { folder, file, splitter: Splitter::new(), reserve })
+        Draft::new(&folder)
+    }
+
+    /// The folder of the segments from which the copy `name` is restored.
+    pub fn archive(&self, name: &ComponentId) -> PathBuf {
+        self.folder(name).join(ARCHIVE)
     }
 
     /// Makes the copy `name` of a deleted store that of an undeclared one, which it returns.
@@ -186,13 +186,8 @@ impl OfficeCopies {
         // A generation names its store, so it is written again.
         current.verify()?;
         let mut draft = self.draft(name)?;
-        let mut rest = current.records.clone();
-        while let Some(bytes) = rest.next_part()? {
-            draft.write(&bytes)?;
-        }
-        if !draft.commit(&about, None)? {
-            bail!("its copy differs from its checksum");
-        }
+        draft.copy(current.records.clone())?;
+        draft.finish()?.commit(&about, None)?;
 
         fs::rename(self.folder(name), folder)?;
         File::open(self.0.join(name.app.as_str()))?.sync_all()?;
@@ -301,47 +296,5 @@ impl Generation {
             file.persist(&path)?;
         }
         Ok(path)
-    }
-}
-
-impl Draft {
-    /// Appends bytes of its records.
-    pub fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.reserve.check(bytes.len() as u64).context("there is no room for the copy")?;
-        self.file.write_all(bytes)?;
-        self.splitter.push(bytes, &mut |_, _| Ok(()))
-    }
-
-    /// Makes it the only generation of a temporary copy, whose id follows from its records.
-    pub(crate) fn finish(self, about: impl FnOnce(Digest) -> About) -> Result<Generation> {
-        let Self { folder, file, splitter, .. } = self;
-        let about = about(splitter.finish(&mut |_, _| Ok(()))?);
-        let records = Section::of(file.persist(generation_path(&folder, 0))?)?;
-        Ok(Generation { about, records, folder, number: 0 })
-    }
-
-    /// Makes it the current generation in one step, and deletes those that no bundle can build on any more. Returns false,
-    /// and changes nothing, if its records don't have the id in `about`.
-    pub fn commit(self, about: &About, base: Option<&Generation>) -> Result<bool> {
-        let Self { folder, mut file, splitter, .. } = self;
-        if splitter.finish(&mut |_, _| Ok(()))? != about.id {
-            return Ok(false);
-        }
-        let (about, earlier) = (serde_json::to_vec(about)?, generations(&folder));
-        file.write_all(&about)?;
-        file.write_all(&(about.len() as u64).to_le_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(generation_path(&folder, earlier.first().map_or(0, |last| last + 1)))?;
-        // The folders of the first generation are new, too.
-        for folder in folder.ancestors().take(if earlier.is_empty() { 4 } else { 1 }) {
-            File::open(folder)?.sync_all()?;
-        }
-        let base = base.map(|base| base.number);
-        for (rank, number) in (1..).zip(earlier) {
-            if Some(number) < base || (rank >= KEPT_GENERATIONS && Some(number) != base) {
-                _ = fs::remove_file(generation_path(&folder, number));
-            }
-        }
-        Ok(true)
     }
 }

@@ -8,6 +8,7 @@ mod going_back;
 mod journal;
 mod messages;
 mod new_site;
+mod office_copies;
 mod offline;
 mod one_site;
 mod port_calls;

@@ -24,10 +24,10 @@ use wattle_node_providers::sql::{self, Databases};
 
 use super::keyvalue::MAX_SUGGESTIONS;
 use super::store_backup::format::{DataOrigin, Record, Writer};
-use super::store_backup::{ALL_PARTS, lines_of};
+use super::store_backup::{ALL_PARTS, lines_of, read_records};
 use super::{DataAccess, channel_response, invalid};
 use crate::followers::Past;
-use crate::office_copies::{About, Generation, OfficeCopies};
+use crate::office_copies::{About, Draft, Generation};
 use crate::replicas::ReplicaData;
 
 /// The number of keys in one line of a response.
@@ -172,27 +172,31 @@ impl DataAccess {
     /// Writes the `lines` of a backup's records to a temporary copy.
     async fn spool(
         &self,
-        mut lines: Receiver<DataLine>,
+        lines: Receiver<DataLine>,
         description: OfficeCopy,
         contract: String,
         origin: Option<DataOrigin>,
     ) -> Result<OpenCopy> {
-        let OfficeCopy { name, instance, cell, taken_ms, reports, .. } = description;
+        let OfficeCopy { instance, cell, taken_ms, reports, .. } = description;
         let scratch = self.uploads.scratch()?;
-        let copies = OfficeCopies::temporary(scratch.path());
         let write = move || -> Result<OpenCopy> {
-            let mut draft = copies.draft(&name)?;
-            let entries = loop {
-                match lines.blocking_recv() {
-                    Some(DataLine::Value(bytes)) => draft.write(&bytes.0)?,
-                    Some(DataLine::Entries(entries)) => break entries,
-                    Some(DataLine::Failed(why)) => bail!(why),
-                    _ => bail!("the reading of the replica was interrupted"),
-                }
+            let mut draft = Draft::new(scratch.path())?;
+            let entries = read_records(lines, |bytes| draft.write(bytes))?;
+            let records = draft.finish()?;
+
+            let id = records.id;
+            let about = About {
+                instance,
+                cell,
+                contract,
+                taken_ms,
+                entries,
+                id,
+                origin,
+                reports,
+                point: None,
             };
-            let about =
-                |id| About { instance, cell, contract, taken_ms, entries, id, origin, reports };
-            Ok((draft.finish(about)?, Some(scratch)))
+            Ok((records.into_temporary(about)?, Some(scratch)))
         };
         spawn_blocking(write).await?
     }

@@ -128,7 +128,7 @@ impl DataAccess {
     }
 
     /// The same for the `data` of the replica under the name `storage`, which need not serve.
-    pub(super) fn records_of_replica(
+    pub(crate) fn records_of_replica(
         &self,
         storage: &ComponentId,
         contract: &str,
@@ -327,6 +327,21 @@ where
         }
     });
     lines
+}
+
+/// Passes the bytes in the `lines` of a backup to `visit`, and returns its number of entries. Blocks.
+pub fn read_records(
+    mut lines: mpsc::Receiver<DataLine>,
+    mut visit: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<u64> {
+    loop {
+        match lines.blocking_recv() {
+            Some(DataLine::Value(bytes)) => visit(&bytes.0)?,
+            Some(DataLine::Entries(entries)) => return Ok(entries),
+            Some(DataLine::Failed(why)) => return Err(anyhow!(why)),
+            _ => return Err(anyhow!("the reading of the store was interrupted")),
+        }
+    }
 }
 
 /// The last lines of a response.

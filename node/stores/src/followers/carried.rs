@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::following::{Point, Progress, Purpose, Segment, SourceRole};
 
 use super::FollowerHost;
-use super::follower::Follower;
-use super::protocol::{LOCAL_SEGMENT_BYTES, Pull, Want};
+use super::protocol::{LOCAL_SEGMENT_BYTES, Want};
 
 /// The part of a node in the exchange of one store's segments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,17 +27,8 @@ pub struct Packer {
     host: Arc<FollowerHost>,
     instance: StoreInstance,
     /// The next request; `None` at the end.
-    pull: Option<Pull>,
-    /// The last state that was packed, if it was the store's newest.
-    reached: Option<Point>,
-}
-
-/// Adds the segments of one section to a follower.
-pub struct Taker {
-    host: Arc<FollowerHost>,
-    follower: Arc<Follower>,
-    /// The end of the last segment.
-    end: Option<Progress>,
+    want: Option<Want>,
+    reached: Option<(Point, SourceRole)>,
 }
 
 impl FollowerHost {
@@ -82,100 +71,45 @@ impl FollowerHost {
         holders
     }
 
+    /// Whether this node feeds the followers of `instance` for `purpose` from a log, and not with snapshots.
+    pub fn has_log(&self, purpose: Purpose, instance: &StoreInstance) -> bool {
+        let replicas = self.data.providers.replicas();
+        replicas.source_role(instance).is_some()
+            && (purpose != Purpose::OfficeCopy || replicas.feeds_office(instance))
+    }
+
     /// Begins to read the changes of `instance` after `place`, or all its data.
-    pub fn packer(
-        self: &Arc<Self>,
-        purpose: Purpose,
-        instance: &StoreInstance,
-        place: Option<Progress>,
-    ) -> Packer {
-        let want = place.map_or(Want::Base, Want::After);
-        let pull =
-            Pull { purpose, is_for_follower: false, want, confirmation: Some(rand::random()) };
+    pub fn packer(self: &Arc<Self>, instance: &StoreInstance, place: Option<Progress>) -> Packer {
         Packer {
             host: Arc::clone(self),
             instance: instance.clone(),
-            pull: Some(pull),
+            want: Some(place.map_or(Want::Base, Want::After)),
             reached: None,
         }
-    }
-
-    /// Begins to take segments; `None` if this node does not follow `instance`.
-    pub fn taker(self: &Arc<Self>, purpose: Purpose, instance: &StoreInstance) -> Option<Taker> {
-        Some(Taker {
-            host: Arc::clone(self),
-            follower: self.followers.ensure(purpose, instance)?,
-            end: None,
-        })
     }
 }
 
 impl Packer {
     /// The next segment; `None` at the end, or if the store does not have the place.
     pub async fn next(&mut self) -> Result<Option<Segment>> {
-        let Some(pull) = self.pull.take() else { return Ok(None) };
-        // No node has this id, so a snapshot for a bundle replaces none for a follower.
-        let bundle = NodeId::from_bytes([0; 32]);
-        let answer = Box::pin(self.host.answer_from_store(
-            bundle,
-            &self.instance,
-            &pull,
-            LOCAL_SEGMENT_BYTES,
-        ))
-        .await?;
-        let answer = answer.context("its node has no working replica")?;
-        let Some(end) = answer.segment.as_ref().and_then(Segment::end) else { return Ok(None) };
+        let Some(want) = self.want.take() else { return Ok(None) };
+        let replicas = self.host.data.providers.replicas();
+        let answer =
+            Box::pin(replicas.feed(&self.instance, want, true, LOCAL_SEGMENT_BYTES)).await?;
+        let Some(segment) = answer.segment else { return Ok(None) };
+        let Some(end) = segment.end() else { return Ok(None) };
 
-        let is_confirmed =
-            end.is_snapshot || answer.segment.as_ref().is_some_and(|it| it.from.piece.is_none());
-        if is_confirmed && end.is_whole() && Some(end.last) == answer.head {
-            self.reached = answer.head;
+        // Only changes tell up to which time they are all.
+        if segment.from.piece.is_none() && end.is_whole() && Some(end.last) == answer.head {
+            self.reached = Some((end.last, answer.role));
         } else {
-            self.pull = Some(Pull { want: Want::After(end), ..pull });
+            self.want = Some(Want::After(end));
         }
-        Ok(answer.segment)
+        Ok(Some(segment))
     }
 
-    /// The store's newest state, if the segments have led to it.
-    pub fn reached(&self) -> Option<Point> {
+    /// The replica's newest state and its role, if the segments have led to that state.
+    pub fn reached(&self) -> Option<(Point, SourceRole)> {
         self.reached
-    }
-}
-
-impl Taker {
-    /// Stores the part of `segment` that is new. Returns whether there was one.
-    pub async fn take(&mut self, segment: Segment) -> Result<bool> {
-        self.end = segment.end();
-        // A bundle may be taken twice, or be packed before the answer to the previous one has arrived.
-        if segment.from.is_start() && self.has(&segment.from).await? {
-            return Ok(false);
-        }
-        let followers = &self.host.followers;
-        let mut archive = followers.archive(&self.follower).await?;
-        archive.append(segment, followers.keep(&self.follower)).await
-    }
-
-    /// Puts the segments to use. Fails if they did not continue the archive.
-    pub async fn finish(self) -> Result<()> {
-        let followers = &self.host.followers;
-        let mut archive = followers.archive(&self.follower).await?;
-        Box::pin(followers.update_copy(&self.follower, &mut archive)).await?;
-        drop(archive);
-        self.host.news().tell_all(&self.follower.id.instance);
-
-        let Some(end) = self.end.as_ref().filter(|end| end.is_whole()) else { return Ok(()) };
-        ensure!(
-            self.has(end).await?,
-            "it has only the changes since a state that this node lacks: carry this side's answer back, and the next \
-             bundle has all that is missing"
-        );
-        Ok(())
-    }
-
-    /// Whether the archive has the whole state after which `place` continues.
-    async fn has(&self, place: &Progress) -> Result<bool> {
-        let mut archive = self.host.followers.archive(&self.follower).await?;
-        let whole = Progress { pending: None, piece: None, ..*place };
-        Ok(archive.head() == Some(place.last) || archive.next(&Want::After(whole)).await?.is_some())
     }
 }

@@ -144,7 +144,7 @@ impl FollowerHost {
     }
 
     /// Answers `pull` from the store itself; `None` if this node has no replica of it.
-    pub(super) async fn answer_from_store(
+    async fn answer_from_store(
         &self,
         from: NodeId,
         instance: &StoreInstance,
@@ -165,7 +165,7 @@ impl FollowerHost {
     }
 
     /// Whether this node has a serving replica of the `each-side` store `instance`.
-    pub(super) fn takes_snapshots(&self, instance: &StoreInstance) -> bool {
+    pub fn takes_snapshots(&self, instance: &StoreInstance) -> bool {
         self.data.providers.each_side().service(&instance.store).is_some()
             && instance.is_used_by(self.data.state.published().labels())
     }

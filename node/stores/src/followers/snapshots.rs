@@ -1,36 +1,40 @@
 //! The snapshots that stand in for the log of an `each-side` store.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::sync::Mutex;
+use std::io::Read as _;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
-use futures::FutureExt as _;
+use anyhow::{Error, Result, anyhow};
 use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
-use wattle_contracts::store_identity::Epoch;
+use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_mesh_core::following::{Content, EffectStamp, Point, Progress, Segment, SourceRole};
-use wattle_node_api::DataLine;
 use wattle_node_base::lock;
 use wattle_node_local::timestamp;
-use wattle_node_storage::state::Reserve;
-use xxhash_rust::xxh3::Xxh3;
 
 use super::protocol::{Answer, Pull, Want};
-use crate::data_access::{DataAccess, Section};
+use crate::data_access::{DataAccess, Section, read_records};
+use crate::office_copies::{Draft, Records};
 
 /// The time without a request after which a snapshot is dropped.
 const IDLE_TIME: Duration = Duration::from_secs(600);
 
-/// The records of a backup, and a point whose tenure is their checksum.
-type Snapshot = (Section, Point);
+/// The data of a store at one time.
+#[derive(Clone)]
+pub(super) struct Snapshot {
+    /// The records of its backup.
+    records: Section,
+    /// Its tenure is the [`snapshot_tag`] of the records.
+    pub(super) point: Point,
+}
 
 /// A snapshot that may take longer than the request that has begun it.
-type Taking = Shared<BoxFuture<'static, Result<Snapshot, String>>>;
+type Taking = Shared<BoxFuture<'static, Result<Snapshot, Arc<Error>>>>;
 
 /// The snapshots that followers are fetching, by store and follower.
 #[derive(Default)]
@@ -67,38 +71,20 @@ impl Snapshots {
         let key = (instance.clone(), node);
         let forget = || drop(lock(&self.0).remove(&key));
         let taken = self.taking(data, key.clone(), pull.confirmation).await;
-        let (records, point) = taken.inspect_err(|_| forget()).map_err(|why| anyhow!(why))?;
+        let snapshot = taken.inspect_err(|_| forget()).map_err(|why| anyhow!("{why:#}"))?;
+        let point = snapshot.point;
         let from = match place {
             Some(place) if place.last.stamp.tenure == point.stamp.tenure => place,
-            _ if matches!(pull.want, Want::Base) => {
-                Progress { is_snapshot: true, ..Progress::start(point) }
-            }
+            _ if matches!(pull.want, Want::Base) => snapshot.start(),
             _ => return answer(point, None),
         };
 
         let last = from.last;
-        let Some((_, cursor)) = &from.piece else {
-            forget();
-            return answer(last, Some(Segment::of_changes(from, Vec::new(), point.stamp.time)));
-        };
-        let start =
-            cursor.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)).min(records.size());
-        let end = records.size().min(start + size as u64);
-        let mut part = records.range(start, end - start)?;
-        let read = move || {
-            let mut bytes = Vec::new();
-            part.read_to_end(&mut bytes).map(|_| bytes)
-        };
-        let effect = spawn_blocking(read).await??.into();
-
-        let next = (end < records.size()).then(|| end.to_be_bytes().to_vec());
-        if next.is_none() {
+        let segment = snapshot.segment(from, size).await?;
+        if segment.end().is_some_and(|end| end.is_whole()) {
             forget();
         }
-        answer(
-            last,
-            Some(Segment { from, content: Content::Piece { effect, read_at: last, next } }),
-        )
+        answer(last, Some(segment))
     }
 
     /// Drops the snapshots that nobody fetches.
@@ -117,44 +103,66 @@ impl Snapshots {
         let taking = known.map(|offer| offer.taking).unwrap_or_else(|| {
             let data = data.clone();
             let instance = key.0.clone();
-            let task = spawn_blocking(move || {
-                take(&data, &instance).map_err(|error| format!("{error:#}"))
-            });
-            task.map(|outcome| outcome.unwrap_or_else(|error| Err(error.to_string())))
-                .boxed()
-                .shared()
+            let task = spawn_blocking(move || Snapshot::take(&data, &instance));
+            async move { task.await? }.map_err(Arc::new).boxed().shared()
         });
         all.insert(key, Offer { confirmation, taking: taking.clone(), asked: Instant::now() });
         taking
     }
 }
 
-/// Blocks.
-fn take(data: &DataAccess, instance: &StoreInstance) -> Result<Snapshot> {
-    let scratch = data.uploads.scratch()?;
-    let reserve = Reserve::of(scratch.path());
-    let mut file = tempfile::tempfile_in(scratch.path())?;
-    let mut checksum = Xxh3::new();
-
-    let mut lines = data.records_of(&instance.store)?;
-    let mut line = lines.blocking_recv();
-    // By its first line the snapshot is fixed, so it has no write from after this time.
-    let time = timestamp::now().0;
-    while let Some(DataLine::Value(bytes)) = &line {
-        reserve.check(bytes.0.len() as u64)?;
-        checksum.update(&bytes.0);
-        file.write_all(&bytes.0)?;
-        line = lines.blocking_recv();
-    }
-    match line {
-        Some(DataLine::Entries(_)) => {}
-        Some(DataLine::Failed(why)) => bail!(why),
-        _ => bail!("the reading of the store was interrupted"),
+impl Snapshot {
+    /// The snapshot with the `records` that a store of this `incarnation` had at `time`.
+    pub(super) fn new(records: Records, incarnation: Incarnation, time: u64) -> Result<Self> {
+        let epoch = Epoch::first(incarnation).0;
+        let stamp =
+            EffectStamp { tenure: snapshot_tag(records.id.as_bytes()), epoch, term: 0, time };
+        Ok(Self { records: records.into_section()?, point: Point { index: 0, stamp } })
     }
 
-    let epoch = Epoch::first(data.state.data_incarnation(instance)).0;
-    Ok((
-        Section::of(file)?,
-        Point { index: 0, stamp: EffectStamp { tenure: checksum.digest(), epoch, term: 0, time } },
-    ))
+    /// Blocks.
+    fn take(data: &DataAccess, instance: &StoreInstance) -> Result<Self> {
+        let scratch = data.uploads.scratch()?;
+        let mut draft = Draft::new(scratch.path())?;
+        let mut time = None;
+        read_records(data.records_of(&instance.store)?, |bytes| {
+            // By its first bytes the snapshot is fixed, so it has no write from after this time.
+            time.get_or_insert_with(timestamp::now);
+            draft.write(bytes)
+        })?;
+
+        let time = time.unwrap_or_else(timestamp::now).0;
+        Self::new(draft.finish()?, data.state.data_incarnation(instance), time)
+    }
+
+    /// The place before its first piece.
+    pub(super) fn start(&self) -> Progress {
+        Progress { is_snapshot: true, ..Progress::start(self.point) }
+    }
+
+    /// The piece of `size` bytes that follows `from`. After the last one, it confirms that the data is still the same.
+    pub(super) async fn segment(&self, from: Progress, size: usize) -> Result<Segment> {
+        let Some((_, cursor)) = &from.piece else {
+            return Ok(Segment::of_changes(from, Vec::new(), self.point.stamp.time));
+        };
+        let total = self.records.size();
+        let start = cursor.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)).min(total);
+        let end = total.min(start + size as u64);
+
+        let mut part = self.records.range(start, end - start)?;
+        let read = move || {
+            let mut bytes = Vec::new();
+            part.read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let effect = spawn_blocking(read).await??.into();
+
+        let next = (end < total).then(|| end.to_be_bytes().to_vec());
+        let content = Content::Piece { effect, read_at: from.last, next };
+        Ok(Segment { from, content })
+    }
+}
+
+/// The number by which a follower names the snapshot whose records have this `id`.
+pub fn snapshot_tag(id: &[u8; 32]) -> u64 {
+    u64::from_be_bytes(id.first_chunk().copied().unwrap_or_default())
 }

@@ -110,7 +110,7 @@ impl FollowerHost {
         Ok(())
     }
 
-    async fn clean(&self, follower: &Follower) -> Result<()> {
+    pub(super) async fn clean(&self, follower: &Follower) -> Result<()> {
         let _turn = self.upkeep.acquire().await?;
         let mut archive = self.followers.archive(follower).await?;
         let plan = |archive: &Archive| {

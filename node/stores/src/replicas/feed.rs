@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use tokio::time::sleep;
 use wattle_contracts::record::StoreInstance;
+use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::consensus::{Standing, Work};
 use wattle_mesh_core::following::{Change, Content, MARK, Progress, Purpose, Segment, SourceRole};
 use wattle_node_local::timestamp;
@@ -23,6 +24,9 @@ const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// The time for which changes wait for a copy. One that is away for longer gets all the data again.
 const COPY_KEEP_MILLIS: u64 = 30 * DAY_MILLIS;
+
+/// The same for the office's copy, whose bundles may be a voyage apart.
+const OFFICE_KEEP_MILLIS: u64 = 180 * DAY_MILLIS;
 
 /// The largest effect that fits into a segment. Only a transaction that could not stream is larger, and leaves a gap.
 const MAX_EFFECT_BYTES: usize = MAX_SEGMENT_BYTES - (4 << 20);
@@ -111,6 +115,9 @@ impl ReplicaHost {
             let history =
                 declared(Purpose::History).and_then(|spec| Some(spec.history()?.keep_millis));
             let mut keep = history.max(declared(Purpose::Copy).map(|_| COPY_KEEP_MILLIS));
+            if self.feeds_office(&group.instance) {
+                keep = keep.max(Some(OFFICE_KEEP_MILLIS));
+            }
             if group.name.storage != group.name.store {
                 // A tiebreaker has the stores of many sites, and is next to their followers.
                 keep = keep.min(Some(DAY_MILLIS));
@@ -126,12 +133,22 @@ impl ReplicaHost {
         }
     }
 
-    /// Whether the store of `group` has a history or copies, so that its effects need stamps.
+    /// Whether the store of `group` has followers, so that its effects need stamps.
     pub(super) fn is_followed(&self, group: &Group) -> bool {
         let desired = self.state.published();
         Purpose::ALL
             .iter()
             .any(|purpose| purpose.declaration(&desired, &group.instance.store).is_some())
+            || self.feeds_office(&group.instance)
+    }
+
+    /// Whether the office's copy of this site's `instance` follows its log, if it has one. Wattle 0.3 knows `office_copy`
+    /// but can't apply a stamped effect, so that waits until the mesh admits no such node.
+    pub(crate) fn feeds_office(&self, instance: &StoreInstance) -> bool {
+        let desired = self.state.published();
+        Purpose::OfficeCopy.declaration(&desired, &instance.store).is_some()
+            && desired.offline_sites().site_of(desired.labels()).is_some()
+            && self.state.mesh().is_some_and(|mesh| mesh.needs() >= RELEASE_0_4)
     }
 
     pub(super) async fn journal(&self, group: &Group) -> LockedJournal {

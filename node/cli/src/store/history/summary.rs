@@ -142,7 +142,7 @@ pub(super) fn coverage(info: &FollowerInfo) -> String {
     };
     match (info.kind, info.periods.last()) {
         (_, None) => "not complete yet".into(),
-        (Purpose::Copy, Some(last)) => {
+        (Purpose::Copy | Purpose::OfficeCopy, Some(last)) => {
             format!("current as of {}", ago(last.to_ms, timestamp::now().0))
         }
         (Purpose::History, Some(_)) => {

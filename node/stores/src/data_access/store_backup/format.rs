@@ -152,7 +152,8 @@ impl Section {
         Ok(Self { end: file.metadata()?.len(), file: Arc::new(file), start: 0 })
     }
 
-    pub(crate) fn size(&self) -> u64 {
+    /// The number of its bytes.
+    pub fn size(&self) -> u64 {
         self.end - self.start
     }
 

@@ -1,21 +1,24 @@
-//! Turns the backup of a store into the steps that build it from an earlier one. Runs on a blocking thread.
+//! Packs a store that has no log, as the steps that build its snapshot from an earlier one. Runs on a blocking thread.
 
 use std::collections::HashMap;
 use std::fs;
-use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use tokio::runtime::Handle;
-use wattle_contracts::id::{ComponentId, Digest};
-use wattle_mesh_core::roster::closing::ReportDates;
-use wattle_node_api::DataLine;
+use wattle_contracts::id::Digest;
+use wattle_mesh_core::following::Purpose;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
-use wattle_node_stores::data_access::DataAccess;
+use wattle_node_stores::data_access::read_records;
+use wattle_node_stores::followers::snapshot_tag;
 use wattle_node_stores::office_copies::{MAX_PIECE, Splitter, generation_path, generations};
 
-use super::{Preface, Step};
+use super::{Packing, Step};
 use crate::bundles::store_frames::{FRAME_BYTES, FrameSender};
+
+/// The folder of the remembered pieces, which a node's backup omits. A follower's folder in it has a *list* for each packed
+/// snapshot: the entries of its pieces, followed by its id.
+const PIECES: &str = ".tmp-store-pieces";
 
 /// Maximum number of pieces of one copy that are remembered: about 10 GiB. The others are sent each time.
 const MAX_REMEMBERED: usize = 450_000;
@@ -29,67 +32,54 @@ type PieceTag = [u8; 16];
 /// The size of a piece's entry in a list: its tag and its length.
 const ENTRY_BYTES: usize = size_of::<PieceTag>() + size_of::<u32>();
 
-/// The packing of one store.
-pub(super) struct Packer {
-    pub(super) data: DataAccess,
-    pub(super) store: ComponentId,
-    /// It has a file for each packed copy, with the entries of its pieces followed by its id.
-    pub(super) folder: PathBuf,
-    /// The id of the office's copy.
-    pub(super) base: Option<Digest>,
-    /// The reports about the site's closing that this node has.
-    pub(super) reports: ReportDates,
-}
-
 /// Joins adjacent pieces into steps, and sends nothing before the first difference.
 struct Steps<'a> {
     out: &'a FrameSender,
-    begin: Option<Step>,
-    /// The bytes of that step.
-    preface: Vec<u8>,
+    base: Option<Digest>,
+    /// The time of the first piece. By then the snapshot is fixed, so it has no later write.
+    taken_ms: Option<u64>,
+    /// The bytes of [`Step::Begin`], until that is sent.
+    preface: Option<Vec<u8>>,
     /// The range of the base that comes next, or else the bytes.
     kept: Option<(u64, u64)>,
     added: Vec<u8>,
 }
 
-impl Packer {
-    pub(super) fn pack(&self, out: &FrameSender) -> Result<()> {
-        let lists = generations(&self.folder);
+impl Packing {
+    /// Sends the differences from the snapshot with the tag `theirs`.
+    pub(super) fn send_snapshot(&self, theirs: Option<u64>, out: &FrameSender) -> Result<()> {
+        let folder = self.carrier.folder.join(PIECES).join(&self.note);
+        let lists = generations(&folder);
         let is_base =
-            |list: &Vec<u8>| self.base.is_some_and(|base| list.ends_with(base.as_bytes()));
+            |list: &Vec<u8>| list.last_chunk().is_some_and(|id| Some(snapshot_tag(id)) == theirs);
         let found = lists.iter().find_map(|at| {
-            Some((*at, fs::read(generation_path(&self.folder, *at)).ok().filter(is_base)?))
+            Some((*at, fs::read(generation_path(&folder, *at)).ok().filter(is_base)?))
         });
         let (base_at, base_list) = found.unzip();
         let remember = |list: &[u8]| {
-            make_private_folder(&self.folder)?;
+            make_private_folder(&folder)?;
             for old in lists.iter().skip(KEPT_LISTS - 1).filter(|at| Some(**at) != base_at) {
-                _ = fs::remove_file(generation_path(&self.folder, *old));
+                _ = fs::remove_file(generation_path(&folder, *old));
             }
-            replace_file(
-                &generation_path(&self.folder, lists.first().map_or(0, |last| last + 1)),
-                list,
-            )
+            replace_file(&generation_path(&folder, lists.first().map_or(0, |last| last + 1)), list)
         };
-        // A closing waits for a copy that follows the reports, so even an unchanged store must answer.
-        let may_skip = self.reports.is_empty();
+
         // Another node has packed the office's copy, which may still be current.
-        if may_skip && self.base.is_some() && base_at.is_none() {
+        if self.may_skip() && theirs.is_some() && base_at.is_none() {
             let (_, _, list) = self.read(|_, _| Ok(()))?;
             if is_base(&list) {
                 return remember(&list);
             }
         }
 
-        let (base, base_list) =
-            (self.base.filter(|_| base_at.is_some()), base_list.unwrap_or_default());
-        let (known, mut in_place): (HashMap<_, _>, _) =
-            (pieces(&base_list).collect(), pieces(&base_list));
-        let begin = Some(Step::Begin { taken_ms: timestamp::now().0, base });
-        let origin = self.data.origin_of(&self.store);
-        let preface = serde_json::to_vec(&Preface { origin, reports: self.reports.clone() })?;
-        let mut steps = Steps { out, begin, preface, kept: None, added: Vec::new() };
+        let base_list = base_list.unwrap_or_default();
+        let base = base_list.last_chunk().copied().map(Digest::from_bytes);
+        let known: HashMap<_, _> = pieces(&base_list).collect();
+        let mut in_place = pieces(&base_list);
+        let preface = Some(serde_json::to_vec(&self.preface)?);
+        let mut steps = Steps { out, base, taken_ms: None, preface, kept: None, added: Vec::new() };
         let (id, entries, list) = self.read(|tag, piece| {
+            steps.taken_ms.get_or_insert_with(|| timestamp::now().0);
             // A piece may occur several times, and an unchanged store must be one range.
             let same = in_place.next().filter(|(old, _)| old == tag).map(|(_, start)| start);
             match same.or_else(|| known.get(tag).copied()) {
@@ -97,17 +87,17 @@ impl Packer {
                 None => steps.add(piece),
             }
         })?;
-        // If a later copy was packed, the office may have that one by now.
-        if may_skip
-            && steps.begin.is_some()
-            && base == Some(id)
-            && base_at.as_ref() == lists.first()
-        {
+
+        // If a later snapshot was packed, the follower may have that one by now.
+        let is_unchanged =
+            steps.preface.is_some() && base == Some(id) && base_at.as_ref() == lists.first();
+        if is_unchanged && self.may_skip() {
             return Ok(());
         }
         remember(&list)?;
         steps.flush()?;
-        steps.send(1, &Step::End { id, entries }, &[])
+        let is_item = !is_unchanged || self.purpose == Purpose::OfficeCopy;
+        steps.send(is_item.into(), &Step::End { id, entries }, &[])
     }
 
     /// Visits the pieces of the store's backup. Returns its id, its number of entries, and the list of its pieces.
@@ -115,8 +105,9 @@ impl Packer {
         &self,
         mut visit: impl FnMut(&PieceTag, &[u8]) -> Result<()>,
     ) -> Result<(Digest, u64, Vec<u8>)> {
-        let (mut lines, mut splitter, mut list) =
-            (self.data.records_of(&self.store)?, Splitter::new(), Vec::new());
+        let lines = self.carrier.data.records_of(&self.instance.store)?;
+        let mut splitter = Splitter::new();
+        let mut list = Vec::new();
         let mut on_piece = |digest: &Digest, piece: &[u8]| {
             let tag: PieceTag = digest.as_bytes().first_chunk().copied().unwrap_or_default();
             if list.len() < MAX_REMEMBERED * ENTRY_BYTES {
@@ -124,14 +115,7 @@ impl Packer {
             }
             visit(&tag, piece)
         };
-        let entries = loop {
-            match lines.blocking_recv() {
-                Some(DataLine::Value(bytes)) => splitter.push(&bytes.0, &mut on_piece)?,
-                Some(DataLine::Entries(entries)) => break entries,
-                Some(DataLine::Failed(why)) => bail!(why),
-                _ => bail!("the reading of the store was interrupted"),
-            }
-        };
+        let entries = read_records(lines, |bytes| splitter.push(bytes, &mut on_piece))?;
         let id = splitter.finish(&mut on_piece)?;
         list.extend(id.as_bytes());
         Ok((id, entries, list))
@@ -184,8 +168,13 @@ impl Steps<'_> {
 
     fn send(&mut self, items: u32, step: &Step, bytes: &[u8]) -> Result<()> {
         let runtime = Handle::current();
-        if let Some(begin) = self.begin.take() {
-            runtime.block_on(self.out.send(0, &begin, &self.preface))?;
+        if let Some(preface) = self.preface.take() {
+            let taken_ms = self.taken_ms.unwrap_or_else(|| timestamp::now().0);
+            runtime.block_on(self.out.send(
+                0,
+                &Step::Begin { taken_ms, base: self.base },
+                &preface,
+            ))?;
         }
         runtime.block_on(self.out.send(items, step, bytes))
     }

@@ -1,0 +1,227 @@
+//! The changes of stores, for their followers at the other end: histories, read-only copies, and the office's copies.
+//!
+//! An inventory has the place of each follower. From there on, a section has the segments of the store's [log], or else the
+//! pieces in which a [snapshot] differs. The two kinds of cargo only decide which nodes send and take a section.
+
+mod log;
+mod office_cargo;
+mod office_copy;
+mod segment_cargo;
+mod snapshot;
+mod take;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use wattle_contracts::bundle::Holding;
+use wattle_contracts::id::{CellName, Digest, Labels, NodeId};
+use wattle_contracts::record::{StoreInstance, StoreSite};
+use wattle_contracts::wire;
+use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::following::{Point, Progress, Purpose};
+use wattle_mesh_core::roster::closing::ReportDates;
+use wattle_node_stores::data_access::{DataAccess, DataOrigin};
+use wattle_node_stores::followers::FollowerHost;
+
+pub(crate) use self::office_cargo::OfficeCopyCargo;
+pub(crate) use self::segment_cargo::SegmentCargo;
+use super::cargo::{Frames, Source};
+use super::store_frames::produce;
+
+/// The start of a frame. Its bytes follow. Wattle 0.3 has the first four.
+#[derive(Debug, Serialize, Deserialize)]
+enum Step {
+    /// Begins a snapshot that was taken at this time, on the basis of an earlier one. Its bytes are a [`Preface`].
+    Begin { taken_ms: u64, base: Option<Digest> },
+    /// Appends a range of that one.
+    Keep { start: u64, length: u64 },
+    /// Appends the frame's bytes.
+    Add,
+    /// Ends the snapshot that has this id, and this number of keys, databases or objects.
+    End { id: Digest, entries: u64 },
+    /// Its bytes are a part of a segment.
+    Segment { is_last: bool },
+    /// Makes the state after the segments the office's copy. Its bytes are a [`Preface`].
+    Reached(Reached),
+}
+
+/// A state that has all writes that were acknowledged when a section was begun.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Reached {
+    point: Point,
+    taken_ms: u64,
+    /// Whether the store has passed through the follower's state.
+    is_continuation: bool,
+}
+
+/// The facts about the data of a section, as JSON. Wattle 0.3 sends none.
+#[derive(Default, Serialize, Deserialize)]
+struct Preface {
+    /// The identity of the store.
+    origin: Option<DataOrigin>,
+    /// The reports about the site's closing that the packing node had before it read the store.
+    reports: ReportDates,
+}
+
+/// The data that a follower at the other end has, and so the kind of section that continues it.
+enum Place {
+    /// Its place in the log, and the size of the changes beyond which all data is sent instead.
+    Log { progress: Option<Progress>, max_bytes: Option<u64> },
+    /// The tag of its last snapshot.
+    Snapshot(Option<u64>),
+}
+
+/// Packs and takes the sections of both kinds of cargo.
+pub(crate) struct Carrier {
+    data: DataAccess,
+    host: Arc<FollowerHost>,
+    /// The folder of all bundles' state.
+    folder: PathBuf,
+    /// Held while a section is taken. Several nodes of the office may have a stick.
+    taking: Mutex<()>,
+}
+
+/// The packing of one section.
+struct Packing {
+    carrier: Arc<Carrier>,
+    purpose: Purpose,
+    instance: StoreInstance,
+    /// The name of the files in which this node remembers what it has packed for that follower.
+    note: String,
+    preface: Preface,
+    /// Whether the section renews the office's copy.
+    renews_copy: bool,
+}
+
+/// A frame, for those who must read a bundle.
+pub(super) fn describe(frame: &[u8]) -> Option<Value> {
+    let (step, bytes): (Step, _) = wire::decode_first(frame).ok()?;
+    Some(json!({ "step": step, "bytes": bytes.escape_ascii().to_string() }))
+}
+
+/// The name of a store in a bundle: `APP/STORE`, and `LABEL=VALUE` for a store with `per`.
+fn name_of(StoreInstance { store, site }: &StoreInstance) -> String {
+    site.as_ref().map_or_else(|| store.to_string(), |site| format!("{store} {site}"))
+}
+
+fn parse_name(name: &str) -> Option<StoreInstance> {
+    let (store, site) = name.split_once(' ').unwrap_or((name, ""));
+    let site = site
+        .split_once('=')
+        .map(|(label, value)| StoreSite { label: label.into(), value: value.into() });
+    Some(StoreInstance { store: store.parse().ok()?, site })
+}
+
+impl Carrier {
+    pub(crate) fn new(data: DataAccess, host: Arc<FollowerHost>, folder: PathBuf) -> Arc<Self> {
+        Arc::new(Self { data, host, folder, taking: Mutex::default() })
+    }
+
+    /// The frames that bring a follower of `instance` from `place` to the present.
+    fn pack(
+        self: &Arc<Self>,
+        route: &Route,
+        purpose: Purpose,
+        instance: StoreInstance,
+        place: Place,
+    ) -> Result<Frames> {
+        let follower = match purpose {
+            Purpose::OfficeCopy => name_of(&instance),
+            _ => format!("{} {} {}", route.site, purpose.word(), name_of(&instance)),
+        };
+        let records = self.data.state.mesh_started()?.records();
+        let preface = Preface {
+            origin: self.data.origin_of(&instance.store),
+            reports: ReportDates::of(&route.site, records.iter()),
+        };
+        let packing = Packing {
+            carrier: Arc::clone(self),
+            purpose,
+            note: Digest::of(follower.as_bytes()).hex(),
+            preface,
+            renews_copy: self.renewer_of_copy(route, &instance) == Some(purpose),
+            instance,
+        };
+
+        Ok(produce(move |out| async move {
+            match place {
+                Place::Log { progress, max_bytes } => {
+                    packing.send_log(progress, max_bytes, &out).await
+                }
+                Place::Snapshot(base) => {
+                    spawn_blocking(move || packing.send_snapshot(base, &out)).await?
+                }
+            }
+        }))
+    }
+
+    /// The follower whose section renews the office's copy of `instance`, if it has one. The history of a site's own store
+    /// does so too, and the changes then travel once.
+    fn renewer_of_copy(&self, route: &Route, instance: &StoreInstance) -> Option<Purpose> {
+        self.copied_contract(instance).ok().filter(|_| route.is_at_site)?;
+        let has_history = instance.site.as_ref().is_some_and(|site| site.label == CellName::LABEL)
+            && self.data.state.published().offline_sites().contains(&route.site)
+            && self.host.has_log(Purpose::History, instance)
+            && self.is_followed(route, Purpose::History, instance);
+        Some(if has_history { Purpose::History } else { Purpose::OfficeCopy })
+    }
+
+    /// For each store among the `holdings`, the best node to pack it. `serves` is `None` for a node without its data.
+    fn sources(
+        &self,
+        holdings: &[Holding],
+        serves: impl Fn(&Holding) -> Option<bool>,
+    ) -> Vec<Source> {
+        let mut all: Vec<&Holding> = holdings.iter().filter(|one| serves(one).is_some()).collect();
+        all.sort_by_key(|one| {
+            (&one.name, !self.is_reachable(one.node), serves(one) != Some(true), one.node)
+        });
+        all.dedup_by_key(|one| one.name.clone());
+        all.into_iter().map(|one| Source { node: one.node, name: one.name.clone() }).collect()
+    }
+
+    fn is_reachable(&self, node: NodeId) -> bool {
+        let view = self.data.state.view().unwrap_or_default();
+        view.node(node).is_some_and(|node| node.is_self || node.is_reachable())
+    }
+
+    /// Whether labels select a node at the other end to follow `instance`.
+    fn is_followed(&self, route: &Route, purpose: Purpose, instance: &StoreInstance) -> bool {
+        let desired = self.data.refresher.fresh_desired_state();
+        purpose.declaration(&desired, &instance.store).is_some_and(|spec| {
+            self.other_end(route).iter().any(|labels| purpose.selects(spec, instance, labels))
+        })
+    }
+
+    /// The labels of the nodes at the other end, also of those that are only invited so far.
+    fn other_end(&self, route: &Route) -> Vec<Labels> {
+        let desired = self.data.refresher.fresh_desired_state();
+        let Some(site) = desired.offline_sites().offline_or_online(&route.site) else {
+            return Vec::new();
+        };
+        let cell: &CellName = if route.is_at_site { &site.via } else { &route.site };
+
+        let view = self.data.state.view().unwrap_or_default();
+        let known = view
+            .nodes
+            .values()
+            .filter(|node| node.cell == *cell)
+            .map(|node| node.about.labels.clone());
+        let invited =
+            site.invitations.iter().filter(|_| !route.is_at_site).map(|one| one.labels.clone());
+        known.chain(invited).collect()
+    }
+}
+
+impl Packing {
+    /// Whether an unchanged store sends nothing. A history must learn up to which time it is complete, and a closing waits
+    /// for a copy that follows the reports.
+    fn may_skip(&self) -> bool {
+        self.purpose == Purpose::OfficeCopy && self.preface.reports.is_empty()
+    }
+}

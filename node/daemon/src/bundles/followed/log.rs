@@ -1,0 +1,149 @@
+//! Packs the segments of a store that has a log.
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::task::spawn_blocking;
+use wattle_contracts::wire;
+use wattle_mesh_core::following::{Point, Progress, Purpose, Segment, SourceRole};
+use wattle_node_local::data_dir::{make_private_folder, replace_file};
+use wattle_node_local::timestamp;
+use wattle_node_stores::followers::Packer;
+
+use super::{Packing, Reached, Step};
+use crate::bundles::store_frames::{FRAME_BYTES, FrameSender};
+
+/// The folder of the states with which the last bases were packed. A node's backup omits it.
+const PACKED: &str = ".tmp-packed-bases";
+
+/// The number of those states for each store. Any of them may be the last that has arrived.
+const REMEMBERED_BASES: usize = 8;
+
+const NO_LEADER: &str = "the store has no leader now: pack the bundle again";
+
+/// The changes that wait for a follower.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Backlog {
+    Empty,
+    /// They are larger than all data, as if a few values change all the time.
+    TooLarge,
+    /// Any others, including those that the journal no longer has.
+    Other,
+}
+
+impl Packing {
+    /// Sends the changes after `progress`, or all data if they are lost or have more than `max_bytes`.
+    pub(super) async fn send_log(
+        &self,
+        progress: Option<Progress>,
+        max_bytes: Option<u64>,
+        out: &FrameSender,
+    ) -> Result<()> {
+        let taken_ms = timestamp::now().0;
+        let backlog = match progress.clone().zip(max_bytes) {
+            Some((progress, max_bytes)) => self.backlog(progress, max_bytes).await?,
+            None => Backlog::Other,
+        };
+        if backlog == Backlog::Empty && self.may_skip() {
+            return Ok(());
+        }
+
+        let was_whole = progress.as_ref().is_some_and(Progress::is_whole);
+        let mut continued = None;
+        if progress.is_some() && backlog != Backlog::TooLarge {
+            continued = self.send_all(self.packer(progress), out).await?;
+        }
+        let (point, role) = match continued {
+            Some(reached) => reached,
+            None => self.send_base(out).await?,
+        };
+
+        // Another replica may lack acknowledged writes. A history takes what it has all the same.
+        let is_office_copy = self.purpose == Purpose::OfficeCopy;
+        ensure!(role == SourceRole::Leader || !is_office_copy, NO_LEADER);
+        if role == SourceRole::Leader && self.renews_copy {
+            let is_continuation =
+                was_whole && (continued.is_some() || backlog == Backlog::TooLarge);
+            let step = Step::Reached(Reached { point, taken_ms, is_continuation });
+            out.send(is_office_copy.into(), &step, &serde_json::to_vec(&self.preface)?).await?;
+        }
+        Ok(())
+    }
+
+    async fn backlog(&self, progress: Progress, max_bytes: u64) -> Result<Backlog> {
+        let last = progress.last;
+        let mut packer = self.packer(Some(progress));
+        let mut bytes = 0;
+        while let Some(segment) = packer.next().await? {
+            let sizes =
+                segment.changes().iter().map(|change| size_of::<Point>() + change.effect.len());
+            bytes += sizes.sum::<usize>() as u64;
+            if bytes > max_bytes {
+                return Ok(Backlog::TooLarge);
+            }
+        }
+
+        let is_empty = packer.reached() == Some((last, SourceRole::Leader));
+        Ok(if is_empty { Backlog::Empty } else { Backlog::Other })
+    }
+
+    async fn send_base(&self, out: &FrameSender) -> Result<(Point, SourceRole)> {
+        let mut base = self.packer(None);
+        let first = base.next().await?.context(NO_LEADER)?;
+
+        // An earlier base may have arrived without an answer. The changes since then keep a gap out of its history.
+        let folder = self.carrier.folder.join(PACKED);
+        let note = folder.join(&self.note);
+        let saved = tokio::fs::read(&note).await.unwrap_or_default();
+        let mut earlier: Vec<Point> = wire::decode(&saved).unwrap_or_default();
+        for &last in &earlier {
+            let changes = self.packer(Some(Progress { last, ..Progress::default() }));
+            if self.send_all(changes, out).await?.is_some() {
+                break;
+            }
+        }
+
+        self.send_segment(&first, out).await?;
+        let (point, role) = self.send_all(base, out).await?.context(NO_LEADER)?;
+
+        if self.purpose == Purpose::History {
+            earlier.push(point);
+            let points =
+                wire::encode(&earlier.split_off(earlier.len().saturating_sub(REMEMBERED_BASES)))?;
+            let remember = move || {
+                make_private_folder(&folder)?;
+                replace_file(&note, &points)
+            };
+            spawn_blocking(remember).await??;
+        }
+        Ok((point, role))
+    }
+
+    fn packer(&self, progress: Option<Progress>) -> Packer {
+        self.carrier.host.packer(&self.instance, progress)
+    }
+
+    /// Sends the segments of `packer`, and returns [`Packer::reached`].
+    async fn send_all(
+        &self,
+        mut packer: Packer,
+        out: &FrameSender,
+    ) -> Result<Option<(Point, SourceRole)>> {
+        while let Some(segment) = packer.next().await? {
+            self.send_segment(&segment, out).await?;
+        }
+        Ok(packer.reached())
+    }
+
+    async fn send_segment(&self, segment: &Segment, out: &FrameSender) -> Result<()> {
+        let has_data = segment.from.piece.is_some() || !segment.changes().is_empty();
+        // The office's copy counts as one item.
+        let is_item = has_data && self.purpose != Purpose::OfficeCopy;
+
+        let bytes = wire::encode(segment)?;
+        let mut parts = bytes.chunks(FRAME_BYTES).peekable();
+        while let Some(part) = parts.next() {
+            let is_last = parts.peek().is_none();
+            out.send((is_last && is_item).into(), &Step::Segment { is_last }, part).await?;
+        }
+        Ok(())
+    }
+}

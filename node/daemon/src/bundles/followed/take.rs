@@ -1,0 +1,131 @@
+//! Takes a section: adds its segments to a follower, or builds its snapshot.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use wattle_contracts::id::Digest;
+use wattle_contracts::record::StoreInstance;
+use wattle_contracts::wire;
+use wattle_node_stores::data_access::Section;
+use wattle_node_stores::followers::{MAX_SEGMENT_BYTES, MissingBase, Taker};
+use wattle_node_stores::office_copies::{Draft, Records};
+
+use super::{Carrier, Preface, Reached, Step};
+use crate::bundles::cargo::{Frames, Taken, Turn};
+use crate::bundles::store_frames::receive;
+
+/// The part of a section that follows its segments.
+pub(super) enum Rest {
+    Nothing,
+    Reached(Reached, Preface),
+    /// A section with a snapshot has no segments.
+    Snapshot(Snapshot, Preface),
+}
+
+/// A snapshot whose steps are not read yet.
+pub(super) struct Snapshot {
+    pub(super) taken_ms: u64,
+    pub(super) base: Option<Digest>,
+    frames: Frames,
+}
+
+impl Carrier {
+    /// Takes the section of a history or a read-only copy.
+    pub(super) async fn take_for_follower(
+        &self,
+        turn: &Turn,
+        instance: &StoreInstance,
+        mut taker: Taker,
+        frames: Frames,
+    ) -> Result<Taken> {
+        let _turn = self.taking.lock().await;
+        let (items, rest) = take_segments(&mut taker, frames).await?;
+        let mut taken = Taken { items, ..Taken::default() };
+        match rest {
+            Rest::Nothing => taker.finish().await?,
+            Rest::Reached(reached, preface) => {
+                taker.finish().await?;
+                taken.warnings =
+                    self.renew_copy_from_history(turn, instance, &taker, reached, preface).await?;
+            }
+            Rest::Snapshot(snapshot, preface) => {
+                taken.items += u64::from(snapshot.add_to(&taker, preface).await?);
+                taker.finish().await?;
+            }
+        }
+        Ok(taken)
+    }
+}
+
+/// Gives the segments at the start of `frames` to `taker`. Returns the number of new ones, and the rest.
+pub(super) async fn take_segments(taker: &mut Taker, mut frames: Frames) -> Result<(u64, Rest)> {
+    let mut count = 0;
+    let mut segment = Vec::new();
+    while let Some((step, bytes)) = receive::<Step>(&mut frames).await? {
+        let preface = || serde_json::from_slice(&bytes).unwrap_or_default();
+        let is_last = match step {
+            Step::Segment { is_last } => is_last,
+            Step::Reached(reached) => return Ok((count, Rest::Reached(reached, preface()))),
+            Step::Begin { taken_ms, base } => {
+                return Ok((count, Rest::Snapshot(Snapshot { taken_ms, base, frames }, preface())));
+            }
+            Step::Keep { .. } | Step::Add | Step::End { .. } => bail!("the copy has no beginning"),
+        };
+
+        ensure!(segment.len() + bytes.len() <= MAX_SEGMENT_BYTES, "a segment is too large");
+        segment.extend_from_slice(&bytes);
+        if is_last {
+            count += u64::from(taker.take(wire::decode_large(&segment)?).await?);
+            segment.clear();
+        }
+    }
+    Ok((count, Rest::Nothing))
+}
+
+impl Snapshot {
+    /// Builds its records from those of its `base`, and counts their entries. `None` if a size limit has cut the section.
+    /// Blocks.
+    pub(super) fn build(
+        mut self,
+        base: Option<&Section>,
+        mut draft: Draft,
+    ) -> Result<Option<(Records, u64)>> {
+        while let Some((step, bytes)) = Handle::current().block_on(receive(&mut self.frames))? {
+            match step {
+                Step::Keep { start, length } => {
+                    draft.copy(base.ok_or(MissingBase)?.range(start, length)?)?
+                }
+                Step::Add => draft.write(&bytes)?,
+                Step::End { id, entries } => {
+                    let records = draft.finish()?;
+                    ensure!(
+                        records.id == id,
+                        "the copy differs from its checksum, and was not kept"
+                    );
+                    return Ok(Some((records, entries)));
+                }
+                Step::Begin { .. } | Step::Segment { .. } | Step::Reached(_) => {
+                    bail!("the copy has two beginnings")
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds it to a history. Returns whether it was new.
+    async fn add_to(self, taker: &Taker, preface: Preface) -> Result<bool> {
+        let incarnation =
+            preface.origin.context("the snapshot does not name its store")?.incarnation;
+        let taken_ms = self.taken_ms;
+        let base = match self.base {
+            Some(id) => taker.snapshot(id).await?,
+            None => None,
+        };
+
+        let (draft, _scratch) = taker.draft()?;
+        match spawn_blocking(move || self.build(base.as_ref(), draft)).await?? {
+            Some((records, _)) => taker.take_snapshot(records, incarnation, taken_ms).await,
+            None => Ok(false),
+        }
+    }
+}
