@@ -10,6 +10,7 @@ pub mod backup;
 pub mod data_access;
 pub mod each_side;
 pub mod followers;
+mod keys;
 pub mod office_copies;
 mod provider_access;
 mod replica_files;

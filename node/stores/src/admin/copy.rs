@@ -3,7 +3,6 @@
 //! The operator sends two requests: one to the destination's node, to grant access, and one to the source's node, to
 //! run the copy.
 
-mod batches;
 mod ends;
 mod plan;
 mod requests;

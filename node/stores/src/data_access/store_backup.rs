@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
@@ -29,12 +30,14 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::blobstore::{self, Containers};
 use wattle_node_providers::keyvalue::{EmbeddedStore, KeyPage, Store as _};
 use wattle_node_providers::sql::{self, Databases};
+use wattle_node_storage::state::KeySnapshot;
 
 use self::format::{DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
 use super::{DataAccess, channel_response, invalid, response};
 use crate::ProviderAccess;
+use crate::keys::KeyStore;
 use crate::replicas::{DataPlace, LocalReplica};
 
 /// The name of all buckets, databases or containers in the audit log.
@@ -43,7 +46,7 @@ pub(super) const ALL_PARTS: &str = "*";
 /// The number of lines that wait for a slow operator.
 const QUEUED_LINES: usize = 4;
 
-/// The number of keys or objects that are read or written at the same time.
+/// The number of objects that are written at the same time.
 const CONCURRENCY: usize = 16;
 
 /// A store of which this node has the data.
@@ -309,6 +312,29 @@ impl ServedStore {
             }
             reply => Ok(reply),
         }
+    }
+}
+
+impl KeyStore for ServedStore {
+    fn ask<'a>(
+        &'a self,
+        bucket: &'a str,
+        what: KeyValueOperation,
+    ) -> BoxFuture<'a, Result<KeyValueReply>> {
+        Box::pin(Self::ask(self, bucket, what))
+    }
+
+    fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>> {
+        Box::pin(Self::keys(self, from))
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>>> {
+        Box::pin(async move {
+            if matches!(self.access, Access::Provider(_)) {
+                return Ok(self.providers.key_snapshot(&self.id).await?);
+            }
+            Ok(Some(self.place().tables.snapshot(&self.id.to_string()).await?))
+        })
     }
 }
 

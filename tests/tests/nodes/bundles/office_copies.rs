@@ -72,7 +72,7 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
     let manifest = format!("{CHAIN}{STORES}").replace("role = \"till\"", "cell = \"ship\"");
     office.apply(&ManifestText::new(manifest).write(mesh, "app.toml").await).await.ok();
     bundle(office, "pack", stick, &[]).await.ok();
-    bundle(ship, "take", stick, &[]).await.ok();
+    bundle(ship, "sync", stick, &[]).await.ok();
     until_ok(ship, &["sql", STOCK, FILL]).await;
     until_ok(ship, &["sql", SHOP, CREATE]).await;
     for key in 0..16 {

@@ -2,23 +2,19 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use futures::future::BoxFuture;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
 use wattle_node_providers::keyvalue::KeyPage;
+use wattle_node_storage::state::KeySnapshot;
 
 use crate::admin::StoreAdmin;
 use crate::admin::transfer_protocol::{Answer, Transfer};
+use crate::keys::KeyStore;
 
-/// A store that is read or written by a copy.
-pub(super) trait StoreEnd: Send + Sync {
-    /// Executes an operation in a bucket.
-    fn ask(&self, bucket: &str, what: KeyValueOperation) -> BoxFuture<'_, Result<KeyValueReply>>;
-
-    /// One page of the keys of all buckets, starting at the cursor `from`.
-    fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>>;
-}
+const NO_EXPIRY: &str =
+    "keys that expire can't be written to the destination, whose node needs Wattle 0.3 for them";
 
 /// A store that a provider of the mesh has.
 pub(super) struct ProviderStore {
@@ -34,14 +30,26 @@ impl ProviderStore {
     }
 }
 
-impl StoreEnd for ProviderStore {
-    fn ask(&self, bucket: &str, what: KeyValueOperation) -> BoxFuture<'_, Result<KeyValueReply>> {
+impl KeyStore for ProviderStore {
+    fn ask<'a>(
+        &'a self,
+        bucket: &'a str,
+        what: KeyValueOperation,
+    ) -> BoxFuture<'a, Result<KeyValueReply>> {
+        let is_write = what.is_write();
         let request = KeyValueRequest { bucket: bucket.into(), operation: what };
         Box::pin(async move {
             let reply = match self.elsewhere {
                 None => self.stores.providers.execute(&self.store, request).await?,
                 Some((node, session)) => {
-                    match self.ask_node(node, &Transfer::Operate { session, request }).await? {
+                    let expires =
+                        matches!(request.operation, KeyValueOperation::SetExpiring { .. });
+                    let mut answer =
+                        self.ask_node(node, &Transfer::Operate { session, request }).await;
+                    if expires {
+                        answer = answer.context(NO_EXPIRY);
+                    }
+                    match answer? {
                         Answer::Reply(reply) => reply,
                         other => bail!("unexpected response from node {}: {other:?}", node.short()),
                     }
@@ -49,6 +57,9 @@ impl StoreEnd for ProviderStore {
             };
             match reply {
                 KeyValueReply::Failed(why) => bail!("`{}`: {why}", self.store),
+                KeyValueReply::NoSuchStore | KeyValueReply::AccessDenied if is_write => {
+                    bail!("`{}` refuses the bucket `{bucket}`", self.store)
+                }
                 reply => Ok(reply),
             }
         })
@@ -62,6 +73,15 @@ impl StoreEnd for ProviderStore {
             match self.ask_node(node, &Transfer::Keys { session, from }).await? {
                 Answer::Keys(page) => Ok(page),
                 other => bail!("unexpected response from node {}: {other:?}", node.short()),
+            }
+        })
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>>> {
+        Box::pin(async move {
+            match self.elsewhere {
+                None => Ok(self.stores.providers.key_snapshot(&self.store).await?),
+                Some(_) => Ok(None),
             }
         })
     }

@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use tokio::sync::mpsc;
-use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_node_api::{CopyCount, CopyStatus, CopyStore, OpenStore};
 
-use super::batches::{Batches, by_bucket};
-use super::ends::{ProviderStore, StoreEnd};
+use super::ends::ProviderStore;
 use super::task::{Copy, CopyTask};
 use crate::admin::StoreAdmin;
 use crate::admin::requests::STATUS_LINES;
 use crate::admin::sessions::StoreSession;
+use crate::keys::KeyWriter;
 
 impl StoreAdmin {
     /// Lets another node use a store of this one, to copy into it.
     pub(in crate::admin) async fn open_store(
-        &self,
+        self: &Arc<Self>,
         store: &ComponentId,
         request: &OpenStore,
     ) -> Result<StoreSession> {
@@ -52,7 +51,7 @@ impl StoreAdmin {
     }
 
     /// Makes the switched `store` an empty one that serves again.
-    async fn forget_switch(&self, store: &ComponentId) -> Result<()> {
+    async fn forget_switch(self: &Arc<Self>, store: &ComponentId) -> Result<()> {
         let name = self.providers.handoff_name(store);
         if !self.providers.replicas().has(store) || name != store.to_string() {
             return self.keyvalue.forget(&name).await;
@@ -60,28 +59,19 @@ impl StoreAdmin {
 
         // A group deletes through its log, whose replay would otherwise bring keys back.
         self.keyvalue.stay(&name).await?;
-        let mut next = None;
-        loop {
-            let page = self.providers.keys(store, next).await?;
-            for (bucket, keys) in by_bucket(page.keys) {
-                for part in keys.chunks(KeyValueRequest::MAX_KEYS) {
-                    let operation = KeyValueOperation::DeleteMany(part.to_vec());
-                    let request = KeyValueRequest { bucket: bucket.clone(), operation };
-                    if let KeyValueReply::Failed(why) =
-                        self.providers.execute(store, request).await?
-                    {
-                        bail!(
-                            "can't delete the stale keys of `{store}`: {why}; try again with --delete"
-                        );
-                    }
-                }
-            }
+        let stale = self.end(store, None);
+        let cleared = KeyWriter::new(&stale).clear().await;
+        cleared.map_err(|why| {
+            anyhow!("can't delete the stale keys of `{store}`: {why:#}; try again with --delete")
+        })
+    }
 
-            next = page.next;
-            if next.is_none() {
-                return Ok(());
-            }
-        }
+    fn end(
+        self: &Arc<Self>,
+        store: &ComponentId,
+        elsewhere: Option<(NodeId, u64)>,
+    ) -> ProviderStore {
+        ProviderStore { stores: Arc::clone(self), store: store.clone(), elsewhere }
     }
 
     /// Copies a store that this node serves, as long as the caller listens.
@@ -119,13 +109,11 @@ impl StoreAdmin {
             !switch || (self.alone_serves(&desired, from) && elsewhere.is_none()),
             "this node can't forward requests to `{to}` on behalf of `{from}`; try again"
         );
-        let end = |store: &ComponentId, elsewhere| -> Box<dyn StoreEnd> {
-            Box::new(ProviderStore { stores: Arc::clone(self), store: store.clone(), elsewhere })
-        };
-        let batches = Batches::new(end(from, None), end(&to, elsewhere));
+        let source = self.end(from, None);
+        let destination = self.end(&to, elsewhere);
         let (stores, from) = (Arc::clone(self), from.clone());
         let task = CopyTask { stores, from, to, deletes: delete, switches: switch };
-        tokio::spawn(Copy::new(task, batches, status).run());
+        tokio::spawn(async move { Copy::new(task, &source, &destination, status).run().await });
         Ok(lines)
     }
 }

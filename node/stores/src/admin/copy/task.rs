@@ -11,10 +11,10 @@ use wattle_node_base::store_homes::home_in;
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_storage::state::{Departure, KeyOf};
 
-use super::batches::Batches;
 use super::steps::{Copier, End, Event, Step};
 use crate::admin::StoreAdmin;
 use crate::admin::move_task::{MAX_HOLD, too_slow};
+use crate::keys::{KeyReader, KeyStore, KeyWriter};
 
 /// The parameters of a copy.
 pub(super) struct CopyTask {
@@ -28,9 +28,10 @@ pub(super) struct CopyTask {
 }
 
 /// One copy.
-pub(super) struct Copy {
+pub(super) struct Copy<'a> {
     task: CopyTask,
-    batches: Batches,
+    source: &'a dyn KeyStore,
+    writer: KeyWriter<'a>,
     departure: Option<Departure>,
     held_until: Option<Instant>,
     of: Option<StoreSize>,
@@ -38,10 +39,24 @@ pub(super) struct Copy {
     status: mpsc::Sender<CopyStatus>,
 }
 
-impl Copy {
-    pub(super) fn new(task: CopyTask, batches: Batches, status: mpsc::Sender<CopyStatus>) -> Self {
-        let (departure, held_until, of, not_compared) = Default::default();
-        Self { task, batches, departure, held_until, of, not_compared, status }
+impl<'a> Copy<'a> {
+    pub(super) fn new(
+        task: CopyTask,
+        source: &'a dyn KeyStore,
+        destination: &'a dyn KeyStore,
+        status: mpsc::Sender<CopyStatus>,
+    ) -> Self {
+        let writer = KeyWriter::new(destination);
+        Self {
+            task,
+            source,
+            writer,
+            departure: None,
+            held_until: None,
+            of: None,
+            not_compared: None,
+            status,
+        }
     }
 
     /// Runs the copy until it ends or the operator disconnects.
@@ -75,7 +90,7 @@ impl Copy {
         tracing::info!(%from, %to, ?end, why, "the copy of a store has ended");
         let last = match end {
             End::Copied | End::Switched => CopyStatus::Copied {
-                count: self.batches.count(),
+                count: self.writer.count(),
                 not_compared: self.not_compared,
                 switched: end == End::Switched,
             },
@@ -89,17 +104,18 @@ impl Copy {
         match step {
             Step::Compare => self.compare().await?,
             Step::CopyAll => {
-                let mut next = None;
-                loop {
-                    next = self.batches.copy_page(next).await?;
-                    self.report_progress();
-                    if next.is_none() {
-                        break;
+                let mut reader = KeyReader::all(self.source).await?;
+                while let Some((key, value)) = reader.next_value().await? {
+                    if self.writer.write((key, Some(value))).await? {
+                        self.report_progress();
                     }
                 }
+                self.writer.flush().await?;
+                self.report_progress();
+
                 // Otherwise, an empty store could be copied to one that does not work.
-                if self.not_compared.is_some() && self.batches.count().read.entries == 0 {
-                    self.batches.reach_second().await?;
+                if self.not_compared.is_some() && self.writer.count().read.entries == 0 {
+                    self.writer.reach().await?;
                 }
             }
             Step::CopyChanges => {
@@ -135,7 +151,7 @@ impl Copy {
         }
         let (mut next, mut entries) = (None, 0);
         loop {
-            let page = match self.batches.compare_page(next, *deletes).await {
+            let page = match self.writer.compare_page(self.source, next, *deletes).await {
                 // A destination whose buckets can't be listed can still be written.
                 Err(error) if entries == 0 && !deletes && !switches => {
                     self.not_compared = Some(format!("{error:#}"));
@@ -150,7 +166,7 @@ impl Copy {
             }
             let _ = self.status.try_send(CopyStatus::Comparing { entries });
         }
-        let kept = self.batches.count().kept;
+        let kept = self.writer.count().kept;
         ensure!(
             !switches || kept == 0,
             "`{to}` has {kept} keys that `{from}` lacks, perhaps from an earlier copy, and apps \
@@ -161,7 +177,11 @@ impl Copy {
 
     async fn copy_changes(&mut self, changes: Vec<KeyOf>) -> Result<usize> {
         let count = changes.len();
-        self.batches.copy(changes, true).await?;
+        let mut reader = KeyReader::of(self.source, changes);
+        while let Some(entry) = reader.next().await? {
+            self.writer.write(entry).await?;
+        }
+        self.writer.flush().await?;
         self.report_progress();
         Ok(count)
     }
@@ -188,7 +208,7 @@ impl Copy {
 
     fn report_progress(&self) {
         // A slow reader misses some progress updates.
-        let (done, of) = (self.batches.count().read, self.of);
+        let (done, of) = (self.writer.count().read, self.of);
         let _ = self.status.try_send(CopyStatus::Copying { done, of });
     }
 }

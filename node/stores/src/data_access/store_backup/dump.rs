@@ -2,26 +2,21 @@
 
 use std::fs::{self, File};
 
-use anyhow::{Result, bail};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use anyhow::Result;
+use futures::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
-use wattle_node_local::timestamp;
 use wattle_node_providers::blobstore::{ObjectSnapshot, SnapshotEntry};
 use wattle_node_providers::sql::DatabasesSnapshot;
-use wattle_node_storage::state::KeySnapshot;
 
 use super::format::{Data, Record, Section, Writer};
-use super::{Access, CONCURRENCY, Contents, ServedStore, Uploads};
+use super::{Contents, ServedStore, Uploads};
+use crate::keys::KeyReader;
 
 /// Writes the records of `store`, and returns its number of keys, databases or objects.
 pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) -> Result<u64> {
     match store.open().await? {
-        Contents::Keys => match key_snapshot(store).await? {
-            Some(snapshot) => spawn_blocking(move || keys(snapshot, out)).await?,
-            None => external_keys(store, out).await,
-        },
+        Contents::Keys => keys(store, out).await,
         Contents::Databases(all) => databases(all.snapshot().await?, uploads, out).await,
         Contents::Containers(all) => {
             let snapshot = all.snapshot().await?;
@@ -30,24 +25,15 @@ pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) ->
     }
 }
 
-/// `None` for an external store.
-async fn key_snapshot(store: &ServedStore) -> Result<Option<KeySnapshot>> {
-    if matches!(store.access, Access::Provider(_)) {
-        return Ok(store.providers.key_snapshot(&store.id).await?);
-    }
-    Ok(Some(store.place().tables.snapshot(&store.id.to_string()).await?))
-}
-
-/// Blocks.
-fn keys(mut snapshot: KeySnapshot, mut out: Writer) -> Result<u64> {
-    let runtime = Handle::current();
+async fn keys(store: &ServedStore, mut out: Writer) -> Result<u64> {
+    let mut reader = KeyReader::all(store).await?;
     let mut count = 0;
-    while let Some(((bucket, key), stored)) = snapshot.next_key()? {
+    while let Some(((bucket, key), stored)) = reader.next_value().await? {
         let record = Record::Key { bucket, key, expires_at: stored.expires_at_millis };
-        runtime.block_on(out.record(record, stored.value.len() as u64, data_of(stored.value)))?;
+        out.record(record, stored.value.len() as u64, data_of(stored.value)).await?;
         count += 1;
     }
-    runtime.block_on(out.flush())?;
+    out.flush().await?;
     Ok(count)
 }
 
@@ -83,46 +69,6 @@ fn objects(snapshot: Box<dyn ObjectSnapshot>, mut out: Writer) -> Result<u64> {
     })?;
     runtime.block_on(out.flush())?;
     Ok(count)
-}
-
-async fn external_keys(store: &ServedStore, mut out: Writer) -> Result<u64> {
-    let (mut count, mut cursor) = (0, None);
-    loop {
-        let page = store.keys(cursor).await?;
-        let reads: Vec<_> =
-            page.keys.into_iter().map(|(bucket, key)| read_key(store, bucket, key)).collect();
-        let mut reads = stream::iter(reads).buffered(CONCURRENCY);
-        while let Some(found) = reads.try_next().await? {
-            if let Some((record, value)) = found {
-                out.record(record, value.len() as u64, data_of(value)).await?;
-                count += 1;
-            }
-        }
-        cursor = page.next;
-        if cursor.is_none() {
-            out.flush().await?;
-            return Ok(count);
-        }
-    }
-}
-
-/// `None` if the key is gone since it was listed.
-async fn read_key(
-    store: &ServedStore,
-    bucket: String,
-    key: String,
-) -> Result<Option<(Record, Vec<u8>)>> {
-    let (value, ttl) =
-        (store.ask(&bucket, Op::Get(key.clone())), store.ask(&bucket, Op::TimeToLive(key.clone())));
-    let replies = futures::future::try_join(value, ttl).await?;
-    match replies {
-        (KeyValueReply::Value(Some(value)), KeyValueReply::TimeToLive(Some(ttl))) => {
-            let expires_at = ttl.map(|ttl| timestamp::now().0.saturating_add(ttl));
-            Ok(Some((Record::Key { bucket, key, expires_at }, value)))
-        }
-        (KeyValueReply::Value(_), KeyValueReply::TimeToLive(_)) => Ok(None),
-        _ => bail!("the store's response does not fit the request"),
-    }
 }
 
 fn data_of(value: Vec<u8>) -> Data {

@@ -1,6 +1,6 @@
 //! Writes a backup into a store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
@@ -9,13 +9,13 @@ use futures::{FutureExt as _, TryStreamExt as _, future};
 use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{
     BlobOperation, BlobRequest, KeyValueOperation as Op, KeyValueRequest, SqlErrorKind, SqlReply,
-    SqlRequest, SqlStatement, SqlValue,
+    SqlRequest, SqlStatement, SqlValue, StoredValue,
 };
-use wattle_node_local::timestamp;
 use wattle_node_providers::sql::{APP_TABLES, Databases};
 
 use super::format::{Record, Section};
 use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
+use crate::keys::KeyWriter;
 
 /// Restores `backup`, and returns the number of keys, databases or objects that it has written.
 pub(super) async fn load(
@@ -53,6 +53,9 @@ pub(super) async fn load_into(
     }
     let written = async {
         clear(store, &contents, &parts, known, uploads).await?;
+        if matches!(contents, Contents::Keys) {
+            return write_keys(store, backup).await;
+        }
         // A database is copied as a whole first.
         let at_once = if matches!(contents, Contents::Databases(_)) { 1 } else { CONCURRENCY };
         let writes = backup
@@ -164,25 +167,7 @@ async fn clear(
     uploads: &Uploads,
 ) -> Result<()> {
     match contents {
-        Contents::Keys => {
-            let mut cursor = None;
-            loop {
-                let page = store.keys(cursor).await?;
-                let mut buckets = BTreeMap::<String, Vec<String>>::new();
-                page.keys
-                    .into_iter()
-                    .for_each(|(bucket, key)| buckets.entry(bucket).or_default().push(key));
-                for (bucket, keys) in buckets {
-                    for keys in keys.chunks(KeyValueRequest::MAX_KEYS) {
-                        store.ask(&bucket, Op::DeleteMany(keys.to_vec())).await?;
-                    }
-                }
-                cursor = page.next;
-                if cursor.is_none() {
-                    break;
-                }
-            }
-        }
+        Contents::Keys => KeyWriter::new(store).clear().await?,
         Contents::Databases(all) => {
             for name in names_of(&**all)? {
                 if !parts.contains(&name) && known.is_none_or(|known| known.contains(&name)) {
@@ -204,7 +189,20 @@ async fn clear(
     Ok(())
 }
 
-/// Writes one record, and returns whether it counts as an entry.
+/// Returns the number of keys that have not expired.
+async fn write_keys(store: &ServedStore, backup: Section) -> Result<u64> {
+    let mut writer = KeyWriter::new(store);
+    let mut records = backup.records();
+    while let Some((Record::Key { bucket, key, expires_at }, bytes)) = records.try_next().await? {
+        let parts: Vec<_> = bytes.data().try_collect().await.map_err(anyhow::Error::msg)?;
+        let value = StoredValue { value: parts.concat(), expires_at_millis: expires_at };
+        writer.write(((bucket, key), Some(value))).await?;
+    }
+    writer.flush().await?;
+    Ok(writer.count().read.entries)
+}
+
+/// Writes one database or object, and returns whether it counts as an entry.
 async fn write(
     store: &ServedStore,
     contents: &Contents,
@@ -213,20 +211,6 @@ async fn write(
     bytes: Section,
 ) -> Result<bool> {
     match (record, contents) {
-        (Record::Key { bucket, key, expires_at }, _) => {
-            let value =
-                bytes.data().try_collect::<Vec<_>>().await.map_err(anyhow::Error::msg)?.concat();
-            let operation = match expires_at.map(|at| at.saturating_sub(timestamp::now().0)) {
-                None => Op::Set(key, value),
-                Some(0) => return Ok(false),
-                Some(left) => Op::SetExpiring {
-                    key,
-                    value,
-                    ttl_millis: left.min(KeyValueRequest::MAX_TTL_MILLIS),
-                },
-            };
-            store.ask(&bucket, operation).await?;
-        }
         (Record::Database(name), Contents::Databases(all)) => {
             import(store, &**all, uploads, &name, Some(bytes)).await?
         }

@@ -1,5 +1,9 @@
-use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+
+use anyhow::bail;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueRequest};
+use wattle_node_api::CopyCount;
 use wattle_node_storage::state::{Database, KeyValueTables};
 
 use super::*;
@@ -8,8 +12,8 @@ use super::*;
 #[derive(Clone)]
 struct Embedded(KeyValueTables, ComponentId);
 
-impl StoreEnd for Embedded {
-    fn ask(&self, bucket: &str, what: Op) -> BoxFuture<'_, Result<KeyValueReply>> {
+impl KeyStore for Embedded {
+    fn ask<'a>(&'a self, bucket: &'a str, what: Op) -> BoxFuture<'a, Result<KeyValueReply>> {
         let request = KeyValueRequest { bucket: bucket.into(), operation: what };
         Box::pin(async move {
             match self.0.handle(&self.1, request).await.unwrap() {
@@ -45,20 +49,25 @@ impl Embedded {
     }
 }
 
+async fn pass(mut reader: KeyReader<'_>, mut writer: KeyWriter<'_>) -> Result<CopyCount> {
+    while let Some(entry) = reader.next().await? {
+        writer.write(entry).await?;
+    }
+    writer.flush().await.map(|()| writer.count())
+}
+
+async fn write_all(from: &dyn KeyStore, to: &dyn KeyStore) -> Result<CopyCount> {
+    pass(KeyReader::all(from).await?, KeyWriter::new(to)).await
+}
+
 /// Copies all of a store, as far as it differs.
 async fn copy(from: &Embedded, to: &Embedded, deletes: bool) -> CopyCount {
-    let mut batches = Batches::new(Box::new(from.clone()), Box::new(to.clone()));
+    let mut writer = KeyWriter::new(to);
     let mut next = None;
     loop {
-        (next, _) = batches.compare_page(next, deletes).await.unwrap();
+        (next, _) = writer.compare_page(from, next, deletes).await.unwrap();
         if next.is_none() {
-            break;
-        }
-    }
-    loop {
-        next = batches.copy_page(next).await.unwrap();
-        if next.is_none() {
-            return batches.count();
+            return pass(KeyReader::all(from).await.unwrap(), writer).await.unwrap();
         }
     }
 }
@@ -93,12 +102,11 @@ async fn a_second_copy_writes_only_the_changes() {
     assert_eq!(to.all().await, from.all().await);
 
     // Keys that were changed while a copy went on.
-    let mut batches = Batches::new(Box::new(from.clone()), Box::new(to.clone()));
     from.set("many", "new", vec![4]).await;
     from.ask("many", Op::Delete("0009".into())).await.unwrap();
     let changed = ["new", "0009", "0010"].map(|key| ("many".to_owned(), key.to_owned()));
-    batches.copy(changed.into(), true).await.unwrap();
-    assert_eq!((batches.count().written, batches.count().deleted), (1, 1));
+    let count = pass(KeyReader::of(&from, changed.into()), KeyWriter::new(&to)).await.unwrap();
+    assert_eq!((count.written, count.deleted), (1, 1));
     assert_eq!(to.all().await, from.all().await);
 }
 
@@ -121,8 +129,8 @@ async fn a_copy_sets_and_removes_the_expiry_of_a_key_whose_value_is_unchanged() 
 /// A store whose user may not read expiry times, as in Redis without `+pttl`.
 struct NoExpiry(Embedded);
 
-impl StoreEnd for NoExpiry {
-    fn ask(&self, bucket: &str, what: Op) -> BoxFuture<'_, Result<KeyValueReply>> {
+impl KeyStore for NoExpiry {
+    fn ask<'a>(&'a self, bucket: &'a str, what: Op) -> BoxFuture<'a, Result<KeyValueReply>> {
         match what {
             Op::TimeToLive(_) => Box::pin(async { bail!("no permission") }),
             what => self.0.ask(bucket, what),
@@ -141,16 +149,15 @@ async fn a_store_that_refuses_to_tell_expiry_times_is_copied_without_them() {
     let [from, to] =
         ["shop/carts", "shop/cache"].map(|id| Embedded(tables.clone(), id.parse().unwrap()));
     from.set("b", "k", vec![1]).await;
-    let mut batches = Batches::new(Box::new(NoExpiry(from.clone())), Box::new(to.clone()));
-    batches.copy_page(None).await.unwrap();
+    write_all(&NoExpiry(from.clone()), &to).await.unwrap();
     assert_eq!(to.all().await, from.all().await);
 }
 
 /// A store that ignores the names of buckets.
 struct OneBucket(Embedded);
 
-impl StoreEnd for OneBucket {
-    fn ask(&self, _: &str, what: Op) -> BoxFuture<'_, Result<KeyValueReply>> {
+impl KeyStore for OneBucket {
+    fn ask<'a>(&'a self, _: &'a str, what: Op) -> BoxFuture<'a, Result<KeyValueReply>> {
         self.0.ask("", what)
     }
 
@@ -165,21 +172,30 @@ async fn two_buckets_are_not_copied_into_a_store_that_merges_them() {
     let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
     let [from, to] =
         ["shop/carts", "shop/cache"].map(|id| Embedded(tables.clone(), id.parse().unwrap()));
-    let batches = || Batches::new(Box::new(from.clone()), Box::new(OneBucket(to.clone())));
+    let merging = OneBucket(to.clone());
     from.set("a", "k", vec![1]).await;
-    batches().copy_page(None).await.unwrap();
+    write_all(&from, &merging).await.unwrap();
     from.set("b", "k", vec![2]).await;
-    let why = batches().copy_page(None).await.unwrap_err().to_string();
+    let why = write_all(&from, &merging).await.unwrap_err().to_string();
     assert!(why.contains("`a` and `b` would overwrite each other"), "{why}");
     assert_eq!(to.all().await.into_values().collect::<Vec<_>>(), [[1]]);
 }
 
-#[test]
-fn everything_is_written_if_the_content_of_the_target_is_unknown() {
-    let keys = || vec!["a".to_owned(), "b".to_owned()];
-    let values = || vec![Some(("a".to_owned(), vec![1])), None];
-    let all = (vec![("a".to_owned(), vec![1])], vec!["b".to_owned()]);
-    assert_eq!(difference(keys(), values(), None), all);
-    assert_eq!(difference(keys(), values(), Some(&[None, None])), (all.0.clone(), Vec::new()));
-    assert_eq!(difference(keys(), values(), Some(&values())), (Vec::new(), Vec::new()));
+#[tokio::test]
+async fn everything_is_written_if_the_present_values_are_too_large_to_compare() {
+    let folder = tempfile::tempdir().unwrap();
+    let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
+    let [from, to] =
+        ["shop/carts", "shop/cache"].map(|id| Embedded(tables.clone(), id.parse().unwrap()));
+    from.set("b", "a", vec![1]).await;
+    for key in ["a", "b"] {
+        to.set("b", key, vec![7; 9 << 20]).await;
+    }
+    // The largest value must not share its request.
+    from.set("b", "c", vec![2; KeyValueRequest::MAX_VALUE]).await;
+
+    let keys = ["a", "b", "c"].map(|key| ("b".to_owned(), key.to_owned()));
+    let count = pass(KeyReader::of(&from, keys.into()), KeyWriter::new(&to)).await.unwrap();
+    assert_eq!((count.written, count.deleted), (2, 1));
+    assert!(to.all().await == from.all().await);
 }
