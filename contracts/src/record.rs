@@ -94,6 +94,7 @@ pub use replication::{Replication, ReplicationMode};
 pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use restore_order::{
     RestoreAction, RestoreOrder, RestorePreview, RestoreReport, RestoreReports, RestoreState,
+    RestoreWarning,
 };
 pub use retries::Retries;
 pub use revocation::{Revocation, Revoked};
@@ -339,7 +340,10 @@ impl Record {
 
     fn check_shape(&self, size: usize) -> Result<(), RecordError> {
         let in_bounds = match (&self.key, &self.body) {
-            (key, _) if HomeClaims::is_foreign(key, self.version.writer) => {
+            (key, _)
+                if HomeClaims::is_foreign(key, self.version.writer)
+                    || RestoreReports::is_foreign(key, self.version.writer) =>
+            {
                 Err(BoundsError::ForeignClaims)
             }
             (RecordKey::App(name), RecordBody::App(app)) if *name == app.name => app.check_plain(),

@@ -1,7 +1,7 @@
 //! Operators' orders about the migrations that one version has added, and the nodes' reports on them. Both are records, so
 //! that they reach a site that is away, by line or by bundle.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -11,26 +11,33 @@ use super::{
     StoreSite,
 };
 use crate::id::{ComponentId, Digest, LocalName, NodeId};
+use crate::store_identity::Incarnation;
 use crate::trust::UnixMillis;
 
 /// The names of the two kinds of record.
 const ORDER: &str = "restore-order";
 const REPORT: &str = "restore-report";
 
-/// One order. It never changes: at the sites that it covers, a later one about the same files takes its place.
+/// The order for one store. It never changes: at the sites that it covers, a later one about the same files takes its place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreOrder {
     /// The store.
     pub store: ComponentId,
     /// Its time in milliseconds since the Unix epoch, raised above the ids of all orders that its writer knew.
     pub id: u64,
+    /// The stores of the app that are restored together, including this one. Each has an order with this id.
+    pub together: BTreeSet<LocalName>,
+    /// The store's highest incarnation at any site. A later one is another store.
+    pub incarnation: Incarnation,
     /// The site; `None` for all of them.
     pub site: Option<StoreSite>,
     /// The action.
     pub action: RestoreAction,
-    /// The number of the app's version that has added the files.
+    /// The number of the app's version that is undone.
     pub version: u64,
-    /// The checksum of each file, by its path.
+    /// The files that this version has added to each store. They identify the versions that need the migrated data.
+    pub added: BTreeMap<LocalName, BTreeMap<String, String>>,
+    /// The checksums of the first files that the store got in this version or a later one, by path.
     pub files: BTreeMap<String, String>,
     /// The [tokens](RestorePreview::token) of the previews that the operator has confirmed.
     pub confirmed: Vec<Digest>,
@@ -48,7 +55,7 @@ pub enum RestoreAction {
     KeepData,
 }
 
-/// The effect that going back to a restore point would have.
+/// The effect that restoring a point would have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestorePreview {
     /// The id of the point.
@@ -59,6 +66,8 @@ pub struct RestorePreview {
     pub token: Digest,
     /// Whether the app has written since the migration or restore that followed the point.
     pub has_writes: bool,
+    /// Whether messages that have left the outbox since the point would be sent again.
+    pub resends: bool,
     /// The differences between the point and the present data, one line for each table, bucket or container.
     pub discards: Vec<String>,
 }
@@ -73,12 +82,38 @@ pub enum RestoreState {
     Unneeded,
     /// The data has writes that no operator was shown.
     Unconfirmed(RestorePreview),
+    /// The data may be replaced, but the other stores or the app's version are not ready.
+    Ready,
+    /// The same, while the store's writers wait for a few seconds.
+    Paused,
     /// The serving node has no restore point for it.
     NoPoint,
+    /// The restore point could not be taken, for this reason.
+    NotKept(String),
     /// An attempt has failed, for this reason.
     Failed(String),
     /// The site has no such store.
     NoStore,
+}
+
+/// A finding about a store that no open order covers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoreWarning {
+    /// The data has withdrawn migrations again, as after the restore of a backup.
+    Returned {
+        /// The version that was undone.
+        version: u64,
+    },
+    /// A change was made without a restore point.
+    NotKept {
+        /// The time of the change.
+        at: UnixMillis,
+        /// Its first migration; `None` if a file has replaced the data.
+        migration: Option<String>,
+        /// The reason.
+        why: String,
+    },
 }
 
 /// One node's report on the orders of one store.
@@ -88,6 +123,8 @@ pub struct RestoreReport {
     pub instance: StoreInstance,
     /// The state of each order, by its id.
     pub states: BTreeMap<u64, RestoreState>,
+    /// The findings of the serving node, which replace those of its predecessors.
+    pub warnings: Option<Vec<RestoreWarning>>,
 }
 
 /// All such reports of one node.
@@ -103,23 +140,16 @@ impl RestoreOrder {
         self.store == instance.store && (self.site.is_none() || self.site == instance.site)
     }
 
-    /// Whether `files` include all of its migrations of some database. Paths don't count, since a file may be renamed.
-    pub fn is_among(&self, files: &BTreeMap<String, String>) -> bool {
-        let mut databases = BTreeMap::new();
-        for (path, checksum) in &self.files {
-            let Some(place) = Migration::place(path) else { continue };
-            let is_included = files
-                .iter()
-                .any(|(path, other)| other == checksum && Migration::place(path) == Some(place));
-            *databases.entry(place.0).or_insert(true) &= is_included;
-        }
-        databases.into_values().any(|has_all| has_all)
+    /// Whether `other` is about the same migrations.
+    pub fn has_subject_of(&self, other: &Self) -> bool {
+        self.store == other.store && self.files == other.files && self.added == other.added
     }
 
-    /// The same for the migrations that `app` declares.
+    /// Whether `app` declares all files that the undone version has added. With any other, it is a correction.
     pub fn is_declared_by(&self, app: &App) -> bool {
-        let spec = app.providers.get(&self.store.name);
-        spec.and_then(|spec| spec.migrations.as_ref()).is_some_and(|all| self.is_among(&all.files))
+        self.added.iter().all(|(store, added)| {
+            added.iter().all(|file| Migration::is_among(file, app.migration_files(store)))
+        })
     }
 
     /// The paths of its files, for a message.
@@ -155,10 +185,34 @@ impl RestoreOrder {
     }
 }
 
+impl Migration {
+    /// Whether `files` include the one with this path and checksum. It may have been renamed.
+    pub fn is_among(
+        (path, checksum): (&String, &String),
+        files: &BTreeMap<String, String>,
+    ) -> bool {
+        files.iter().any(|(other, sum)| sum == checksum && Self::place(other) == Self::place(path))
+    }
+}
+
+impl App {
+    /// The checksums of the migrations that it declares for `store`, by path.
+    pub fn migration_files(&self, store: &LocalName) -> &BTreeMap<String, String> {
+        static NONE: BTreeMap<String, String> = BTreeMap::new();
+        let migrations = self.providers.get(store).and_then(|spec| spec.migrations.as_ref());
+        migrations.map_or(&NONE, |all| &all.files)
+    }
+}
+
 impl RestoreState {
     /// Whether the order is carried out, and must never be again.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Restored | Self::Unneeded)
+    }
+
+    /// Whether the order needs an operator.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self, Self::Unconfirmed(_) | Self::NoPoint | Self::NotKept(_) | Self::Failed(_))
     }
 }
 
@@ -167,12 +221,21 @@ impl fmt::Display for RestoreState {
         match self {
             Self::Restored => f.write_str("restored"),
             Self::Unneeded => f.write_str("nothing to restore"),
+            Self::Unconfirmed(preview) if preview.resends && !preview.has_writes => {
+                f.write_str("waits for a confirmation, because it would send messages again")
+            }
             Self::Unconfirmed(_) => {
                 f.write_str("waits for a confirmation, because it has newer writes")
             }
-            Self::NoPoint => f.write_str(
-                "has no restore point: it has expired, had no room, or is on a node that is away",
-            ),
+            Self::NoPoint => {
+                f.write_str("has no restore point: it has expired, or is on a node that is away")
+            }
+            Self::NotKept(why) => {
+                write!(f, "has no restore point, since none could be taken ({why})")
+            }
+            Self::Ready | Self::Paused => {
+                f.write_str("is ready, and waits for the other stores of the undo")
+            }
             Self::Failed(why) => write!(f, "failed: {why}"),
             Self::NoStore => f.write_str("has no such store"),
         }
@@ -191,6 +254,12 @@ impl RestoreReports {
             kept: Kept::Latest,
             name: node.to_string(),
         }))
+    }
+
+    /// Whether `key` is that of another node's reports, which `writer` may neither replace nor delete.
+    pub(super) fn is_foreign(key: &RecordKey, writer: NodeId) -> bool {
+        matches!(key, RecordKey::Other(other) if other.kind.as_str() == REPORT)
+            && *key != Self::key(writer)
     }
 
     /// Halves the longest previews until it fits into a record.

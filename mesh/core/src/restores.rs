@@ -7,69 +7,73 @@
 //! An order takes effect once. The replacement itself changes which files the store has, so a node that has crashed before
 //! its report finds nothing left to do. After any node's report, no node of the site looks at the order again.
 //!
-//! Until then the site keeps the version of the app that fits its schema.
+//! Until then the site keeps the version of the app that fits its schema, so its stores are restored [together](RestoreGroup).
 //!
 //! Bounds: one order for each command of an operator, and one record of reports for each node.
 
+mod group;
 mod points;
+mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{
-    App, Hlc, Migration, Record, RecordKey, RestoreAction, RestoreOrder, RestorePreview,
-    RestoreReport, RestoreReports, RestoreState, StoreInstance,
+    App, Hlc, Migration, Record, RestoreAction, RestoreOrder, RestorePreview, RestoreReport,
+    RestoreState, RestoreWarning, StoreDeletion, StoreInstance,
 };
 
+pub use self::group::{Readiness, RestoreGroup};
 pub use self::points::{PointCause, RestorePoint};
+pub use self::trust::{Signer, may_have_served};
+use crate::stores::Deletions;
 
 /// The orders and reports among a node's records.
 #[derive(Debug, Clone, Default)]
 pub struct Restores {
     orders: BTreeMap<(u64, ComponentId), RestoreOrder>,
-    reports: BTreeMap<NodeId, (Hlc, Vec<RestoreReport>)>,
+    deletions: Deletions,
+    /// The reports that count, by their writers.
+    reports: BTreeMap<StoreInstance, BTreeMap<NodeId, (Hlc, RestoreReport)>>,
 }
 
 /// The refusal to run or to declare migrations.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the migration {paths} was withdrawn: correct it, or bring it back with: wattle store restore {store} --undo"
+    "the migration {paths} was withdrawn: correct it, or bring it back with: wattle store restore {store} {scope} --undo"
 )]
 pub struct WithdrawnMigration {
     store: ComponentId,
+    scope: String,
     paths: String,
 }
 
 impl Restores {
-    /// The orders and reports in `records`.
+    /// The orders in `records`, without [reports](Self::add_reports).
     pub fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
-        let mut all = Self::default();
+        let mut orders = Vec::new();
+        let mut deletions = Vec::new();
         for record in records {
-            all.add(record);
+            orders.extend(RestoreOrder::of(record));
+            deletions.extend(StoreDeletion::of(&record.key));
         }
-        all
+        Self::of_orders(&orders, &deletions)
     }
 
-    /// These orders, without reports.
-    pub fn of_orders(orders: &[RestoreOrder]) -> Self {
-        let orders = orders.iter().map(|order| ((order.id, order.store.clone()), order.clone()));
-        Self { orders: orders.collect(), reports: BTreeMap::new() }
-    }
-
-    /// Reads a record, and returns whether it is an order or a report.
-    pub fn add(&mut self, record: &Record) -> bool {
-        if let Some(order) = RestoreOrder::of(record) {
-            self.orders.insert((order.id, order.store.clone()), order);
-            return true;
+    /// These orders, without reports. Those of one command count once they are all there.
+    pub fn of_orders(orders: &[RestoreOrder], deletions: &[StoreDeletion]) -> Self {
+        let known: BTreeSet<_> =
+            orders.iter().map(|one| (one.id, &one.store.app, &one.store.name)).collect();
+        let complete = orders.iter().filter(|order| {
+            order.together.iter().all(|name| known.contains(&(order.id, &order.store.app, name)))
+        });
+        Self {
+            orders: complete
+                .map(|order| ((order.id, order.store.clone()), order.clone()))
+                .collect(),
+            deletions: deletions.to_vec().into(),
+            reports: BTreeMap::new(),
         }
-        let Some(reports) = RestoreReports::of(record) else { return false };
-        self.reports.insert(record.version.writer, (record.version.at, reports.stores));
-        true
-    }
-
-    /// Forgets the order of `key`, if there is one, because its record is gone.
-    pub fn remove(&mut self, key: &RecordKey) {
-        self.orders.retain(|_, order| order.to_record().0 != *key);
     }
 
     /// All orders, oldest first.
@@ -77,15 +81,24 @@ impl Restores {
         self.orders.values()
     }
 
+    /// The deletions of stores, which end their orders.
+    pub fn deletions(&self) -> &Deletions {
+        &self.deletions
+    }
+
+    /// The orders that were given to `instance` since it was last deleted, oldest first.
+    pub fn given_to(&self, instance: &StoreInstance) -> Vec<&RestoreOrder> {
+        let incarnation = self.deletions.incarnation(instance);
+        self.orders()
+            .filter(|order| order.covers(instance) && order.incarnation >= incarnation)
+            .collect()
+    }
+
     /// The orders that count for `instance`, newest first. Without a site, they are those for all sites.
     pub fn standing(&self, instance: &StoreInstance) -> Vec<&RestoreOrder> {
-        let mut standing: Vec<&RestoreOrder> = Vec::new();
-        for order in self.orders().rev().filter(|order| order.covers(instance)) {
-            if standing.iter().all(|later| later.files != order.files) {
-                standing.push(order);
-            }
-        }
-        standing
+        let given = self.given_to(instance);
+        let stands = |order: &&RestoreOrder| !given.iter().any(|other| supersedes(other, order));
+        given.iter().rev().copied().filter(stands).collect()
     }
 
     /// Those of them that `instance` has yet to carry out.
@@ -100,86 +113,111 @@ impl Restores {
 
     /// The state of `order` at `instance`. A report that it is done counts before any later one.
     pub fn state(&self, order: &RestoreOrder, instance: &StoreInstance) -> Option<&RestoreState> {
-        let states = self.reports.values().filter_map(|(at, reports)| {
-            let report = reports.iter().find(|report| report.instance == *instance)?;
-            Some((report.states.get(&order.id)?, *at))
-        });
+        let states = self
+            .reports_on(instance)
+            .filter_map(|(at, report)| Some((report.states.get(&order.id)?, *at)));
         let rank = |state: &RestoreState| match state {
             RestoreState::NoStore => 0,
-            RestoreState::Unconfirmed(_) | RestoreState::NoPoint | RestoreState::Failed(_) => 1,
             RestoreState::Unneeded => 2,
             RestoreState::Restored => 3,
+            _ => 1,
         };
         states.max_by_key(|(state, at)| (rank(state), *at)).map(|(state, _)| state)
     }
 
     /// The reports of all nodes about `instance` as one.
     pub fn report(&self, instance: &StoreInstance) -> RestoreReport {
-        let orders = self.orders().filter(|order| order.covers(instance));
+        let orders = self.given_to(instance).into_iter();
         let states =
             orders.filter_map(|order| Some((order.id, self.state(order, instance)?.clone())));
-        RestoreReport { instance: instance.clone(), states: states.collect() }
+        let findings = self
+            .reports_on(instance)
+            .filter_map(|(at, report)| Some((at, report.warnings.as_ref()?)));
+        let warnings = findings.max_by_key(|(at, _)| **at).map(|(_, warnings)| warnings.clone());
+        RestoreReport { instance: instance.clone(), states: states.collect(), warnings }
     }
 
-    /// The instances about which any node has reported, with repetitions.
+    /// Whether any node has a warning about `instance` on record, which may be outdated.
+    pub fn has_warnings(&self, instance: &StoreInstance) -> bool {
+        self.reports_on(instance)
+            .any(|(_, report)| report.warnings.iter().any(|all| !all.is_empty()))
+    }
+
+    /// The instances about which any node has reported.
     pub fn reported(&self) -> impl Iterator<Item = &StoreInstance> {
-        self.reports.values().flat_map(|(_, reports)| reports).map(|report| &report.instance)
+        self.reports.keys()
     }
 
     /// The one of `points` to which `order` takes `instance`, whose databases have the migrations `applied`; or else the
-    /// order's state.
+    /// order's state. `declared` is the app's newest version.
     pub fn target<'p>(
         &self,
         order: &RestoreOrder,
         instance: &StoreInstance,
-        applied: &BTreeMap<String, String>,
+        (applied, declared): (&BTreeMap<String, String>, &App),
         points: &'p [RestorePoint],
     ) -> Result<&'p RestorePoint, RestoreState> {
-        let is_wanted = order.action == RestoreAction::Reinstate;
-        // A crash may have left only some of the databases restored.
-        let is_as_ordered = if is_wanted {
-            count_among(order, applied) == order.files.len()
-        } else {
-            !order.is_among(applied)
+        let count = |files: &BTreeMap<String, String>| {
+            order.files.iter().filter(|file| Migration::is_among(*file, files)).count()
         };
-        if order.action == RestoreAction::KeepData || is_as_ordered {
-            return Err(RestoreState::Unneeded);
-        }
+        let whole = points
+            .iter()
+            .filter(|point| point.instance == *instance && point.cause != PointCause::Partial);
 
-        let fitting = points.iter().filter(|point| {
-            point.instance == *instance
-                && order.is_among(&point.files) == is_wanted
-                && order.is_among(&point.files_after) != is_wanted
-        });
-        let has_gone_back = self.orders().any(|earlier| {
-            earlier.covers(instance)
-                && earlier.files == order.files
-                && self.state(earlier, instance) == Some(&RestoreState::Restored)
-        });
-        // For the same reason, or after a failed version, a point may have some of the files.
-        let wanted_files = if is_wanted { order.files.len() } else { 0 };
-        match fitting
-            .max_by_key(|point| (count_among(order, &point.files) == wanted_files, point.id))
-        {
-            Some(point) => Ok(point),
-            // It never had the migrations, and runs them with the update.
-            None if is_wanted && !has_gone_back => Err(RestoreState::Unneeded),
-            None => Err(RestoreState::NoPoint),
-        }
+        // After a crash or a failed version, a store may have only some of the files.
+        let found = match order.action {
+            RestoreAction::Withdraw if has_withdrawn(order, applied, declared) => whole
+                .filter(|point| {
+                    !has_withdrawn(order, &point.files, declared)
+                        && has_withdrawn(order, &point.files_after, declared)
+                })
+                .max_by_key(|point| point.id),
+            RestoreAction::Reinstate if count(applied) < order.files.len() => {
+                let withdrawals =
+                    whole.filter(|point| count(&point.files) > count(&point.files_after));
+                match withdrawals.max_by_key(|point| point.id) {
+                    Some(point) if count(&point.files) > count(applied) => Some(point),
+                    None if self.has_withdrawn_data(order, instance) => None,
+                    // It never had the missing migrations, and runs them with the update.
+                    _ => return Err(RestoreState::Unneeded),
+                }
+            }
+            _ => return Err(RestoreState::Unneeded),
+        };
+        found.ok_or(RestoreState::NoPoint)?.usable()
     }
 
-    /// Whether the site of a node with `labels` must keep its version of `app`, because its data has yet to go back.
+    /// The withdrawals that `instance` has carried out.
+    pub fn withdrawals(&self, instance: &StoreInstance) -> Vec<&RestoreOrder> {
+        let mut done = self.standing(instance);
+        done.retain(|order| {
+            order.action == RestoreAction::Withdraw
+                && self.state(order, instance).is_some_and(RestoreState::is_done)
+        });
+        done
+    }
+
+    /// A warning for each of those whose migrations are `applied` again.
+    pub fn returned(
+        &self,
+        instance: &StoreInstance,
+        applied: &BTreeMap<String, String>,
+        declared: &App,
+    ) -> Vec<RestoreWarning> {
+        let orders = self.withdrawals(instance).into_iter();
+        let returned = orders.filter(|order| has_withdrawn(order, applied, declared));
+        returned.map(|order| RestoreWarning::Returned { version: order.version }).collect()
+    }
+
+    /// Whether the site of a node with `labels` must keep its version instead of `app`, because its data is not restored yet.
     pub fn holds_version(&self, app: &App, labels: &Labels) -> bool {
-        self.awaited(app, labels) > 0
-    }
-
-    /// The number of orders that the site of a node with `labels` has to carry out before it may take the version `app`.
-    pub fn awaited(&self, app: &App, labels: &Labels) -> usize {
-        let count = |instance: &StoreInstance| {
-            let open = self.open(instance).into_iter().filter(|order| fits(order, app));
-            open.filter(|order| self.state(order, instance) != Some(&RestoreState::NoStore)).count()
-        };
-        self.instances(app, labels).iter().map(count).sum()
+        let instances = self.instances(app, labels);
+        instances.iter().filter(|instance| instance.site.is_some()).any(|instance| {
+            let mut open = self.open(instance).into_iter();
+            open.any(|order| {
+                fits(order, app) && self.state(order, instance) != Some(&RestoreState::NoStore)
+            })
+        })
     }
 
     /// Whether the version `app` has migrations that are withdrawn at the site of a node with `labels`.
@@ -189,29 +227,45 @@ impl Restores {
         orders.any(|order| order.action == RestoreAction::Withdraw && order.is_declared_by(app))
     }
 
-    /// Checks that `instance` may be migrated to `files`.
+    /// Checks that `instance` may be migrated to `files`. `declared` is the app's newest version.
     pub fn check_run(
         &self,
         instance: &StoreInstance,
         files: &BTreeMap<String, String>,
+        declared: &App,
     ) -> Result<(), WithdrawnMigration> {
-        let mut orders = self.standing(instance).into_iter();
-        refuse(orders.find(|one| one.action == RestoreAction::Withdraw && one.is_among(files)))
+        // Migrations that ran anew would pass for the data that is about to be reinstated.
+        let is_awaited = |order: &RestoreOrder| {
+            self.has_withdrawn_data(order, instance)
+                && !self.state(order, instance).is_some_and(RestoreState::is_done)
+                && fits(order, declared)
+                && order.files.iter().any(|file| Migration::is_among(file, files))
+        };
+        refuse(self.standing(instance).into_iter().find(|order| match order.action {
+            RestoreAction::Withdraw => has_withdrawn(order, files, declared),
+            RestoreAction::Reinstate => is_awaited(order),
+            RestoreAction::KeepData => false,
+        }))
     }
 
     /// Checks that the migrations which `app` declares for `store` may run at some site.
     pub fn check_declare(&self, store: &ComponentId, app: &App) -> Result<(), WithdrawnMigration> {
+        refuse(self.forbidding(store, app))
+    }
+
+    /// The order that has withdrawn the version `app` from `store` at all sites.
+    pub fn forbidding(&self, store: &ComponentId, app: &App) -> Option<&RestoreOrder> {
         let is_reinstated = |order: &RestoreOrder| {
-            let mut later = self.orders().filter(|one| one.store == *store && one.id > order.id);
-            later.any(|one| one.files == order.files && one.action == RestoreAction::Reinstate)
+            let mut later =
+                self.orders().filter(|one| one.store.app == store.app && one.id > order.id);
+            later.any(|one| one.added == order.added && one.action == RestoreAction::Reinstate)
         };
-        refuse(self.orders().filter(|order| order.store == *store && order.site.is_none()).find(
-            |order| {
-                order.action == RestoreAction::Withdraw
-                    && order.is_declared_by(app)
-                    && !is_reinstated(order)
-            },
-        ))
+        let everywhere = StoreInstance { store: store.clone(), site: None };
+        self.given_to(&everywhere).into_iter().find(|order| {
+            order.action == RestoreAction::Withdraw
+                && order.is_declared_by(app)
+                && !is_reinstated(order)
+        })
     }
 
     /// Whether the version `next` may differ from the migrations that the version `app` has for `store`.
@@ -232,22 +286,34 @@ impl Restores {
         kept.flat_map(|order| order.files.clone()).collect()
     }
 
-    /// The per-site stores of `app` that have orders, as a node with `labels` uses them.
+    fn reports_on(
+        &self,
+        instance: &StoreInstance,
+    ) -> impl Iterator<Item = &(Hlc, RestoreReport)> + use<'_> {
+        self.reports.get(instance).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// Whether an order about the migrations of `order` has replaced the data of `instance`.
+    fn has_withdrawn_data(&self, order: &RestoreOrder, instance: &StoreInstance) -> bool {
+        self.given_to(instance).into_iter().any(|earlier| {
+            earlier.has_subject_of(order)
+                && self.state(earlier, instance) == Some(&RestoreState::Restored)
+        })
+    }
+
+    /// The stores of `app` that have orders, as a node with `labels` uses them.
     fn instances(&self, app: &App, labels: &Labels) -> BTreeSet<StoreInstance> {
         let instance = |order: &RestoreOrder| {
-            let per = app.providers.get(&order.store.name)?.per.as_deref()?;
-            StoreInstance::of(order.store.clone(), Some(per), labels)
+            let per = app.providers.get(&order.store.name)?.per.as_deref();
+            StoreInstance::of(order.store.clone(), per, labels)
         };
         self.orders().filter(|order| order.store.app == app.name).filter_map(instance).collect()
     }
 }
 
 /// Whether `order` may discard what `preview` lists. No write may happen between the preview and the replacement.
-///
-/// Unless it `is_alone` among the [awaited](Restores::awaited) orders, it needs a confirmation: another one may keep the site
-/// at a version that does not fit the restored data.
-pub fn may_discard(order: &RestoreOrder, preview: &RestorePreview, is_alone: bool) -> bool {
-    (is_alone && !preview.has_writes) || order.confirmed.contains(&preview.token)
+pub fn may_discard(order: &RestoreOrder, preview: &RestorePreview) -> bool {
+    !(preview.has_writes || preview.resends) || order.confirmed.contains(&preview.token)
 }
 
 /// Whether the `declared` version of the app fits the data that `order` leads to.
@@ -255,17 +321,27 @@ pub fn fits(order: &RestoreOrder, declared: &App) -> bool {
     order.is_declared_by(declared) == (order.action == RestoreAction::Reinstate)
 }
 
-/// The number of the migrations of `order` that `files` include.
-fn count_among(order: &RestoreOrder, files: &BTreeMap<String, String>) -> usize {
-    let known: BTreeSet<_> =
-        files.iter().map(|(path, sum)| (Migration::place(path), sum)).collect();
-    order.files.iter().filter(|(path, sum)| known.contains(&(Migration::place(path), *sum))).count()
+/// Whether `files` include one that `order` withdraws. A `declared` correction admits those that it has left unchanged.
+fn has_withdrawn(order: &RestoreOrder, files: &BTreeMap<String, String>, declared: &App) -> bool {
+    let admitted = fits(order, declared).then(|| declared.migration_files(&order.store.name));
+    order.files.iter().any(|file| {
+        Migration::is_among(file, files)
+            && !admitted.is_some_and(|admitted| Migration::is_among(file, admitted))
+    })
+}
+
+/// Whether `later` takes the place of `order` at a site that has both.
+fn supersedes(later: &RestoreOrder, order: &RestoreOrder) -> bool {
+    let undoes_more = later.action == RestoreAction::Withdraw
+        && order.action == RestoreAction::Reinstate
+        && later.version < order.version;
+    later.id > order.id && (later.has_subject_of(order) || undoes_more)
 }
 
 fn refuse(order: Option<&RestoreOrder>) -> Result<(), WithdrawnMigration> {
-    order.map_or(Ok(()), |order| {
-        Err(WithdrawnMigration { store: order.store.clone(), paths: order.paths() })
-    })
+    let Some(order) = order else { return Ok(()) };
+    let scope = order.site.as_ref().map_or("--all-sites".into(), |site| format!("--site {site}"));
+    Err(WithdrawnMigration { store: order.store.clone(), scope, paths: order.paths() })
 }
 
 #[cfg(test)]

@@ -45,8 +45,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, PilotVerdicts, ProviderSpec, Record, RecordKey, SiteClosing,
-    SiteRecord as _, Update, UpdateVerdict, UpdateVerdicts,
+    App, ComponentSpec, Hlc, PilotVerdicts, ProviderSpec, Record, SiteClosing, SiteRecord as _,
+    Update, UpdateVerdict, UpdateVerdicts,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -214,12 +214,8 @@ impl Rollouts {
         self.shelves.get_mut(app).into_iter().for_each(Shelf::mark_unsaved);
     }
 
-    /// Handles a record, if it has verdicts of any kind, closes a site or is about a restore. Returns whether it may change
-    /// what is in force here.
+    /// Handles a record, if it has verdicts of any kind or closes a site. Returns whether it may change what is in force here.
     pub fn handle_report(&mut self, record: &Record) -> Option<bool> {
-        if self.restores.add(record) {
-            return Some(true);
-        }
         if let Some(site) = SiteClosing::site_of(&record.key) {
             let is_new = !self.verdicts.closed_sites.contains(&site);
             self.verdicts.closed_sites.add(record);
@@ -271,9 +267,9 @@ impl Rollouts {
         }
     }
 
-    /// Forgets an order to restore a store, if `key` is that of one, because its record is gone.
-    pub fn handle_removed(&mut self, key: &RecordKey) {
-        self.restores.remove(key);
+    /// Handles the present orders to restore stores, with their reports.
+    pub fn handle_restores(&mut self, restores: Restores) {
+        self.restores = restores;
     }
 
     /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a
@@ -339,6 +335,12 @@ impl Rollouts {
             on_trial(app, update).map(|(name, _)| (name, step(name))).collect();
         let mut in_force =
             InForce::new(app, update, outcome, &steps, is_under_way && trial.is_bystander);
+        // The trial has failed on data that was restored since, and only its version fits that.
+        if site.is_some_and(|site| site.is_one_way)
+            && matches!(in_force.outcome, Outcome::WentBack(_) | Outcome::Stopped(_))
+        {
+            in_force = InForce::finished(app);
+        }
         if is_for_probe && is_under_way && steps.values().any(|step| step.has_turn) {
             in_force.app.providers.extend(app.providers.clone());
         }

@@ -10,6 +10,7 @@ pub mod pace;
 pub mod publishers;
 pub mod question;
 pub mod refresh;
+pub mod restores;
 pub mod rpc;
 pub mod running;
 pub mod state;

@@ -17,6 +17,7 @@ use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::ArtifactStore;
 
 use crate::publishers::PublisherPolicy;
+use crate::restores;
 use crate::running::Running;
 use crate::state::{NodeState, probe_against};
 use crate::store_homes::StoreHomes;
@@ -138,7 +139,7 @@ impl StateRefresher {
                 before.with_changed(apps, records.actionable(), in_force, self.state.now())
             }
             None => {
-                self.updates.read(&records);
+                self.updates.read(&records, restores::read(mesh));
                 DesiredState::of_node(
                     Some(self.state.id()),
                     records.actionable(),

@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{App, RecordKey, Version};
+use wattle_mesh_core::restores::Restores;
 use wattle_mesh_core::rollout::{InForce, KeptVersions, Rollouts};
 use wattle_mesh_net::RecordSnapshot;
 
@@ -39,9 +40,10 @@ impl Updates {
         Self { state: Mutex::new(state), changed: Notify::new(), files }
     }
 
-    /// Reads the nodes' verdicts on new versions.
-    pub fn read(&self, records: &RecordSnapshot) {
+    /// Reads the nodes' verdicts on new versions, and the `restores` that hold versions back.
+    pub fn read(&self, records: &RecordSnapshot, restores: Restores) {
         let State { rollouts, read } = &mut *self.lock();
+        rollouts.handle_restores(restores);
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
             if read.get(&record.key) != Some(&record.version)
                 && rollouts.handle_report(record).is_some()
@@ -49,8 +51,7 @@ impl Updates {
                 read.insert(record.key.clone(), record.version);
             }
         }
-        for (key, version) in read.extract_if(.., |key, _| records.get(key).is_none()) {
-            rollouts.handle_removed(&key);
+        for (_, version) in read.extract_if(.., |key, _| records.get(key).is_none()) {
             rollouts.handle_forgotten(version.writer);
         }
     }

@@ -114,6 +114,13 @@ pub(super) enum State {
     Declared,
 }
 
+/// A declaration that may not run yet.
+pub(super) struct Submitted {
+    notes: Vec<String>,
+    /// `None` if the command does not wait.
+    first_calls: Option<FirstCalls>,
+}
+
 /// The result of declaring an app.
 #[derive(Serialize)]
 pub(super) struct Applied {
@@ -157,6 +164,12 @@ impl Declare {
         self
     }
 
+    /// Switches all nodes at once, so that nothing is rolled back.
+    pub(super) fn at_once(mut self) -> Self {
+        self.changes.at_once = true;
+        self
+    }
+
     /// Lets the sites switch without waiting for their maintenance window.
     pub(super) fn without_window(mut self) -> Self {
         self.changes.now = true;
@@ -181,6 +194,17 @@ impl Declare {
         client: &Client,
         app: &SignedApp,
     ) -> Result<Applied> {
+        let submitted = self.submit(node, client, app).await?;
+        self.watch(node, client, app, submitted).await
+    }
+
+    /// The first half of [`Self::run`]: declares `app`.
+    pub(super) async fn submit(
+        &self,
+        node: &NodeArgs,
+        client: &Client,
+        app: &SignedApp,
+    ) -> Result<Submitted> {
         let name = app.manifest().app.clone();
         migrations::check_new_files(client, app).await?;
         let first_calls = match self.wait {
@@ -189,7 +213,20 @@ impl Declare {
         };
         let mut sent = BTreeSet::new();
         let declared = app.apply(client, self.changes.clone(), &mut sent);
-        let ApplyReply { mut notes, .. } = compiling::told(client, None, declared).await?;
+        let ApplyReply { notes, .. } = compiling::told(client, None, declared).await?;
+        Ok(Submitted { notes, first_calls })
+    }
+
+    /// The second half: waits until it runs.
+    pub(super) async fn watch(
+        &self,
+        node: &NodeArgs,
+        client: &Client,
+        app: &SignedApp,
+        submitted: Submitted,
+    ) -> Result<Applied> {
+        let name = app.manifest().app.clone();
+        let Submitted { mut notes, first_calls } = submitted;
         let Some(first_calls) = first_calls else {
             notes.push(format!(
                 "the command did not wait, so this version may not run yet, or may fail; see: wattle status {name}"

@@ -12,7 +12,7 @@ use wattle_mesh_core::app_versions::{Earlier, Timeline, is_same_version};
 use wattle_mesh_core::rollout::site_label;
 use wattle_node_api::{AppFiles, HistoryReply, VersionInfo};
 
-use super::apply::{Applied, Declare, SignedApp, State, command_line};
+use super::apply::{Declare, SignedApp, State, command_line};
 use super::deploy::{self, Plan, confirm, is_interactive, manifest_of};
 use super::output::{print, print_json, shown};
 use super::versions::{self, NOT_COUNTED};
@@ -139,26 +139,30 @@ impl Revert {
     }
 }
 
-/// Declares version `to` of `history` again at one `site` or at all, because their data goes back to it.
-pub(super) async fn with_data(
+/// The declaration of version `to` of `history` at one `site` or at all, whose data is restored to fit it.
+pub(super) fn with_data(
     node: &NodeArgs,
     history: &HistoryReply,
     to: u64,
     site: Option<&StoreSite>,
     waits: bool,
-) -> Result<Applied> {
+) -> Result<(Declare, SignedApp)> {
     let all = history.versions.iter().map(|info| Ok((info, versions::app_of(info)?)));
     let all: Vec<Version<'_>> = all.collect::<Result<_>>()?;
     let app = all.iter().find(|(info, _)| info.number == to).and_then(|(_, app)| app.as_ref());
     let app = app.with_context(|| format!("version {to} is not kept"))?;
 
     let mut update = policy(app, all.iter().filter_map(|(_, app)| app.as_ref()));
-    // A pilot may wait for a confirmation, while the data of the other sites has gone back.
+    // A pilot may wait for a confirmation, while the data of the other sites is restored.
     update.first = LabelSelector::new();
     let only = site.map(|site| (site.label.clone(), site.value.clone()));
     let declare = Declare::new(only, (!waits).then_some(Duration::ZERO));
     let declare = declare.if_still(history.version).without_window();
-    declare.run(node, &node.client()?, &signed(node, app, to, update)).await
+    // A site knows that it must not roll back to a withdrawn version. An app without sites would.
+    let has_sites =
+        versions::current(history)?.is_some_and(|current| site_label(&current).is_some());
+    let declare = if has_sites { declare } else { declare.at_once() };
+    Ok((declare, signed(node, app, to, update)))
 }
 
 /// The declaration that brings back `app`, which is version `to`.

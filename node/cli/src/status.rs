@@ -30,7 +30,7 @@ use super::questions::{Asker, name_unanswered};
 use super::recovery::Emergencies;
 use super::site::{SiteArgs, SiteLabel};
 use super::store::history::{self, FollowerRow};
-use super::store::restore::unfinished;
+use super::store::restore::{unfinished, unprotected};
 use super::{NodeArgs, apps, logs, transfers, versions};
 
 /// The number of log lines that are shown for a failing app.
@@ -81,6 +81,9 @@ struct AppStatus {
     /// The sites that have yet to undo a migration.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     restores: Vec<String>,
+    /// The changes that can't be undone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_restore_points: Vec<String>,
     /// The last lines of its log, if something fails.
     log: Vec<String>,
 }
@@ -116,7 +119,9 @@ impl Status {
         let names = nodes.names();
         name_unanswered("call counts", &unanswered, &names);
         let history = versions::of(&client, name).await?;
-        let restores = unfinished(&history, &nodes, self.site.named().map(Into::into).as_ref());
+        let only = self.site.named().map(Into::into);
+        let restores = unfinished(&history, &nodes, only.as_ref());
+        let missing_restore_points = unprotected(&history, only.as_ref());
         let HistoryReply { current, version, .. } = history;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };
         let mut urls = urls::of_app(&nodes.nodes, &app);
@@ -140,6 +145,7 @@ impl Status {
             transfers,
             followers,
             restores,
+            missing_restore_points,
             log: Vec::new(),
         };
         let rows = match &site {
@@ -290,6 +296,7 @@ fn text(
     let parts = PartsView { nodes: nodes.iter().filter(is_shown).collect(), names, site, stores };
     text.extend(app.components.iter().map(|component| parts.component(component)));
     text.push_str(&section("unfinished restores", status.restores.clone()));
+    text.push_str(&section("missing restore points", status.missing_restore_points.clone()));
     text.push_str(&section("transfers", transfers::lines(&status.transfers, names)));
     text.push_str(&section("answers at", url_lines(urls, nodes, names)));
     let providers = app.providers.iter().flat_map(|provider| parts.provider(provider));
@@ -375,6 +382,7 @@ mod tests {
             transfers: Vec::new(),
             followers: Vec::new(),
             restores: Vec::new(),
+            missing_restore_points: Vec::new(),
             log,
         };
         let text = text(&status, &nodes, &Names::default(), SiteRows::Folded, 0)

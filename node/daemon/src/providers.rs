@@ -29,9 +29,10 @@ use wattle_node_base::store_homes::home_in;
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_providers::keyvalue::{ServedStores, StoreHost};
+use wattle_node_providers::pauses::Pauses;
 use wattle_node_providers::replication::ReplicaAccess;
 use wattle_node_storage::state::{KeyValueTables, ProviderFiles};
-use wattle_node_stores::data_access::{Pauses, RestorePoints};
+use wattle_node_stores::data_access::RestorePoints;
 use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::replicas::ReplicaHost;
 
@@ -189,6 +190,10 @@ impl ProviderHost {
 impl StoreHost for ProviderHost {
     fn tables(&self) -> &KeyValueTables {
         &self.keyvalue
+    }
+
+    fn restore_pauses(&self) -> &Pauses {
+        &self.pauses
     }
 
     fn desired_state(&self) -> Arc<DesiredState> {

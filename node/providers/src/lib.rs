@@ -11,5 +11,6 @@ pub mod http;
 pub mod inference;
 pub mod keyvalue;
 pub mod messaging;
+pub mod pauses;
 pub mod replication;
 pub mod sql;

@@ -136,15 +136,6 @@ pub trait Databases: Send + Sync {
         Box::pin(async { Err(has_no_files()) })
     }
 
-    /// Writes a snapshot of a database to the new SQLite file `to`. The embedded backend can.
-    fn export<'a>(
-        &'a self,
-        _database: &'a str,
-        _to: PathBuf,
-    ) -> BoxFuture<'a, Result<(), SqlError>> {
-        Box::pin(async { Err(has_no_files()) })
-    }
-
     /// Replaces a database of `provider` in one transaction with the SQLite file `from`, which it may change.
     fn import<'a>(
         &'a self,

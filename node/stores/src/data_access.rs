@@ -25,7 +25,7 @@ use wattle_node_storage::audit::Audit;
 
 pub use self::store_backup::format::{DataOrigin, Record as BackupRecord, Section, read_backup};
 pub(crate) use self::store_backup::format::{Head as BackupHead, VERSION as BACKUP_VERSION};
-pub use self::store_backup::going_back::{Pauses, RestorePoints};
+pub use self::store_backup::going_back::RestorePoints;
 pub use self::store_backup::{Uploads, read_records};
 use crate::ProviderAccess;
 use crate::followers::Followers;

@@ -11,9 +11,10 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_providers::backends::{BackendSource, Backends, Service};
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::KeyPage;
+use wattle_node_providers::pauses::Pauses;
 use wattle_node_storage::state::KeySnapshot;
 
-use crate::data_access::{Pauses, RestorePoints};
+use crate::data_access::RestorePoints;
 use crate::each_side::EachSideHost;
 use crate::replicas::ReplicaHost;
 
@@ -28,7 +29,7 @@ pub trait ProviderAccess: Send + Sync {
     /// The restore points on this node.
     fn restore_points(&self) -> &RestorePoints;
 
-    /// The pauses of key-value and blob stores that are going back.
+    /// The pauses of key-value and blob stores that are being restored.
     fn pauses(&self) -> &Pauses;
 
     /// The backends that are open.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::Digest;
-use wattle_contracts::record::{RestorePreview, StoreInstance};
+use wattle_contracts::record::{
+    Migration, RestorePreview, RestoreState, RestoreWarning, StoreInstance,
+};
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::trust::UnixMillis;
 
@@ -41,6 +43,10 @@ pub struct RestorePoint {
     pub digest: Digest,
     /// The size of its backup, in bytes.
     pub size: u64,
+    /// Identifies the data that replaces it in several steps, until the last of them has succeeded.
+    pub unfinished: Option<Digest>,
+    /// The reason why it has no backup. The change was made all the same, so no older point may stand in for it.
+    pub failure: Option<String>,
 }
 
 /// The reason why a [`RestorePoint`] exists.
@@ -51,21 +57,80 @@ pub enum PointCause {
     Migration,
     /// An order has withdrawn or reinstated migrations.
     Order,
-    /// An operator has restored the store to a time, or has undone that.
+    /// An operator has restored the store to a time, has replaced it with a file, or has undone either.
     Restore,
+    /// An interrupted restore was repeated or undone. The point has a mixture of two states, so no undo returns to it.
+    Partial,
     /// An operator has sent it, in order to restore it.
     Upload,
 }
 
 impl RestorePoint {
-    /// The preview of going back to it from the data with this `fingerprint`.
-    pub fn preview(&self, fingerprint: Digest, discards: Vec<String>) -> RestorePreview {
-        let token = format!("{} {} {fingerprint}", self.instance, self.digest);
+    /// The point before the last restore of any kind, among the `points` of one store.
+    pub fn before_last_restore(points: &[Self]) -> Option<&Self> {
+        let restores = points
+            .iter()
+            .filter(|one| matches!(one.cause, PointCause::Restore | PointCause::Order));
+        restores.max_by_key(|one| one.id)
+    }
+
+    /// The cause of the point that follows `points`, if data that `source` identifies replaces the store for this `cause`.
+    /// `target` is the id of that data's point.
+    pub fn next_cause(
+        points: &[Self],
+        cause: PointCause,
+        source: Digest,
+        target: Option<u64>,
+    ) -> PointCause {
+        let Some(first) = Self::before_last_restore(points) else { return cause };
+        let repeats =
+            points.iter().filter(|one| one.cause == PointCause::Partial && one.id > first.id);
+        let is_interrupted = repeats.chain([first]).all(|one| one.unfinished.is_some());
+        let continues = first.unfinished == Some(source) || target == Some(first.id);
+        if is_interrupted && continues && first.cause == cause {
+            PointCause::Partial
+        } else {
+            cause
+        }
+    }
+
+    /// The warnings about the last migration and the last restore among the `points` of one store.
+    pub fn warnings(points: &[Self]) -> Vec<RestoreWarning> {
+        let warning = |cause| {
+            let last = points.iter().filter(|one| one.cause == cause).max_by_key(|one| one.id)?;
+            let why = last.failure.clone()?;
+            let added =
+                last.files_after.iter().find(|file| !Migration::is_among(*file, &last.files));
+            let migration = added.map(|(path, _)| path.clone());
+            Some(RestoreWarning::NotKept { at: last.taken_at, migration, why })
+        };
+        [PointCause::Migration, PointCause::Restore].into_iter().filter_map(warning).collect()
+    }
+
+    /// The point, if it has a backup.
+    pub fn usable(&self) -> Result<&Self, RestoreState> {
+        self.failure.clone().map_or(Ok(self), |why| Err(RestoreState::NotKept(why)))
+    }
+
+    /// Whether `other` is the same point, whether or not its change has finished since.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.id == other.id && self.instance == other.instance && self.digest == other.digest
+    }
+
+    /// The preview of restoring it over the data with this `fingerprint`.
+    pub fn preview(
+        &self,
+        fingerprint: Digest,
+        discards: Vec<String>,
+        resends: bool,
+    ) -> RestorePreview {
+        let token = format!("{} {} {fingerprint} {resends}", self.instance, self.digest);
         RestorePreview {
             point: self.id,
             taken_at: self.taken_at,
             token: Digest::of(token.as_bytes()),
             has_writes: self.data_after != Some(fingerprint),
+            resends,
             discards,
         }
     }

@@ -2,6 +2,10 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use wattle_contracts::id::Digest;
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{
+    Migrations, ProviderKind, ProviderSpec, RecordBody, RecordKey, RestoreReports, StoreSite,
+};
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::trust::UnixMillis;
 
@@ -13,6 +17,67 @@ fn instance() -> StoreInstance {
 
 fn files(is_migrated: bool) -> BTreeMap<String, String> {
     is_migrated.then(|| ("002.sql".into(), "harmful".into())).into_iter().collect()
+}
+
+/// Files whose names are their checksums.
+fn named(paths: &[&str]) -> BTreeMap<String, String> {
+    paths.iter().map(|path| ((*path).into(), (*path).into())).collect()
+}
+
+/// A version whose stores `shop` and `stock` have these migrations.
+fn version(shop: &[&str], stock: &[&str]) -> App {
+    let mut app = App::new(instance().store.app);
+    for (name, paths) in [("shop", shop), ("stock", stock)] {
+        let mut spec = ProviderSpec::new(ProviderKind::embedded("wattle:sql").unwrap());
+        spec.migrations = Some(Migrations { digest: Digest::of(&[]), files: named(paths) });
+        app.providers.insert(name.parse().unwrap(), spec);
+    }
+    app
+}
+
+fn reverted() -> App {
+    version(&[], &[])
+}
+
+fn order(id: u64, action: RestoreAction, files: BTreeMap<String, String>) -> RestoreOrder {
+    let store = instance().store;
+    RestoreOrder {
+        id,
+        together: [store.name.clone()].into(),
+        incarnation: Incarnation(0),
+        site: None,
+        action,
+        version: 2,
+        added: [(store.name.clone(), files.clone())].into(),
+        store,
+        files,
+        confirmed: Vec::new(),
+    }
+}
+
+fn point(id: u64, cause: PointCause, before: &[&str], after: &[&str]) -> RestorePoint {
+    RestorePoint {
+        id,
+        instance: instance(),
+        incarnation: Incarnation(0),
+        taken_at: UnixMillis(id),
+        cause,
+        files: named(before),
+        files_after: named(after),
+        data_after: None,
+        digest: Digest::of(&[]),
+        size: 0,
+        unfinished: None,
+        failure: None,
+    }
+}
+
+fn cell(name: &str) -> Labels {
+    [("cell".into(), name.into())].into()
+}
+
+fn at(name: &str) -> StoreInstance {
+    StoreInstance { site: StoreSite::of("cell", &cell(name)), ..instance() }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -44,36 +109,24 @@ struct Site {
 impl Site {
     fn change(&mut self, id: u64, cause: PointCause, next: Data) {
         self.points.push(RestorePoint {
-            id,
-            instance: instance(),
-            incarnation: Incarnation(0),
-            taken_at: UnixMillis(id),
-            cause,
             files: files(self.data.is_migrated),
             files_after: files(next.is_migrated),
             data_after: Some(next.fingerprint()),
             digest: self.data.fingerprint(),
-            size: 0,
+            ..point(id, cause, &[], &[])
         });
         self.snapshots.insert(id, std::mem::replace(&mut self.data, next));
     }
 
     fn preview(&self, order: &RestoreOrder) -> Result<RestorePreview, RestoreState> {
         let applied = files(self.data.is_migrated);
-        let point = self.restores.target(order, &instance(), &applied, &self.points)?;
-        Ok(point.preview(self.data.fingerprint(), Vec::new()))
+        let point =
+            self.restores.target(order, &instance(), (&applied, &reverted()), &self.points)?;
+        Ok(point.preview(self.data.fingerprint(), Vec::new(), false))
     }
 
     fn order(&mut self, id: u64, action: RestoreAction, is_reachable: bool) {
-        let mut order = RestoreOrder {
-            store: instance().store,
-            id,
-            site: None,
-            action,
-            version: 2,
-            files: files(true),
-            confirmed: Vec::new(),
-        };
+        let mut order = order(id, action, files(true));
         if is_reachable && let Ok(preview) = self.preview(&order) {
             self.shown.extend(&self.data.sales - &self.snapshots[&preview.point].sales);
             order.confirmed.push(preview.token);
@@ -84,7 +137,7 @@ impl Site {
     fn execute(&mut self, now: u64, leader: u8, crashes: bool) {
         let Some(order) = self.restores.open(&instance()).pop().cloned() else { return };
         let state = match self.preview(&order) {
-            Ok(preview) if may_discard(&order, &preview, true) => {
+            Ok(preview) if may_discard(&order, &preview) => {
                 assert!(self.executed.insert(order.id), "an order was executed twice");
                 self.change(now, PointCause::Order, self.snapshots[&preview.point].clone());
                 assert_eq!(self.data.is_migrated, order.action == RestoreAction::Reinstate);
@@ -97,7 +150,11 @@ impl Site {
             let mut report = self.restores.report(&instance());
             report.states.insert(order.id, state);
             let at = Hlc { millis: now, counter: 0 };
-            self.restores.reports.insert(NodeId::from_bytes([leader; 32]), (at, vec![report]));
+            self.restores
+                .reports
+                .entry(instance())
+                .or_default()
+                .insert(NodeId::from_bytes([leader; 32]), (at, report));
         }
     }
 }
@@ -115,7 +172,7 @@ proptest! {
                     site.data.sales.insert(now);
                     sold.insert(now);
                 }
-                1 if !site.data.is_migrated && site.restores.check_run(&instance(), &files(true)).is_ok() => {
+                1 if !site.data.is_migrated && site.restores.check_run(&instance(), &files(true), &reverted()).is_ok() => {
                     site.change(now, PointCause::Migration, Data { is_migrated: true, ..site.data.clone() });
                 }
                 2 => site.order(now, RestoreAction::Withdraw, flag),
@@ -147,4 +204,143 @@ fn points_are_limited_by_cause_and_outlast_their_time_for_an_open_order() {
     assert_eq!(obsolete(29, false), [2]);
     assert_eq!(obsolete(31, true), [2]);
     assert_eq!(obsolete(31, false).len(), 7);
+}
+
+#[test]
+fn the_stores_of_one_command_count_together_and_one_changed_file_corrects_them() {
+    let mut shop = order(1, RestoreAction::Withdraw, named(&["2a"]));
+    shop.together.insert("stock".parse().unwrap());
+    shop.added.insert("stock".parse().unwrap(), named(&["5a"]));
+    let stock = RestoreOrder {
+        store: "chain/stock".parse().unwrap(),
+        files: named(&["5a"]),
+        ..shop.clone()
+    };
+    assert!(Restores::of_orders(std::slice::from_ref(&shop), &[]).open(&instance()).is_empty());
+
+    let restores = Restores::of_orders(&[shop.clone(), stock], &[]);
+    assert_eq!(restores.groups(&reverted(), &cell("hq"))[0].members.len(), 2);
+    restores.check_declare(&shop.store, &version(&["2a"], &["5a"])).unwrap_err();
+    restores.check_run(&instance(), &shop.files, &reverted()).unwrap_err();
+
+    let corrected = version(&["2a"], &["5b"]);
+    restores.check_declare(&shop.store, &corrected).unwrap();
+    restores.check_run(&instance(), &shop.files, &corrected).unwrap();
+}
+
+#[test]
+fn a_withdrawal_leaves_none_of_its_files_even_if_they_ran_one_by_one() {
+    let order = order(9, RestoreAction::Withdraw, named(&["3", "4"]));
+    let points = [
+        point(1, PointCause::Migration, &[], &["3"]),
+        point(2, PointCause::Migration, &["3"], &["3", "4"]),
+    ];
+    let target = |applied: &[&str], points: &[RestorePoint]| {
+        Restores::default()
+            .target(&order, &instance(), (&named(applied), &reverted()), points)
+            .map(|point| point.id)
+    };
+
+    assert_eq!(target(&["3", "4"], &points), Ok(1));
+    assert_eq!(target(&["3"], &points[..1]), Ok(1));
+    assert_eq!(target(&["3", "4"], &points[1..]), Err(RestoreState::NoPoint));
+}
+
+#[test]
+fn an_undo_skips_the_mixture_that_an_interrupted_restore_has_left() {
+    let source = Digest::of(b"earlier");
+    for cause in [PointCause::Restore, PointCause::Order] {
+        let mut points = vec![point(1, cause, &["2"], &[])];
+        assert_eq!(RestorePoint::next_cause(&points, cause, source, None), cause);
+
+        points[0].unfinished = Some(source);
+        assert_eq!(
+            RestorePoint::next_cause(&points, cause, Digest::of(b"undo"), Some(1)),
+            PointCause::Partial
+        );
+        points.push(point(2, RestorePoint::next_cause(&points, cause, source, None), &["2"], &[]));
+        assert_eq!(RestorePoint::before_last_restore(&points), points.first());
+        let undo = order(3, RestoreAction::Reinstate, named(&["2"]));
+        assert_eq!(
+            Restores::default().target(&undo, &instance(), (&named(&[]), &reverted()), &points),
+            Ok(&points[0])
+        );
+
+        // The repetition has finished.
+        assert_eq!(RestorePoint::next_cause(&points, cause, source, None), cause);
+    }
+}
+
+#[test]
+fn messages_are_sent_again_only_after_a_preview_that_says_so() {
+    let data = Digest::of(b"unchanged");
+    let point =
+        RestorePoint { data_after: Some(data), ..point(1, PointCause::Migration, &[], &["2"]) };
+    let [quiet, resending] = [false, true].map(|resends| point.preview(data, Vec::new(), resends));
+    let mut order = order(2, RestoreAction::Withdraw, named(&["2"]));
+    assert!(may_discard(&order, &quiet));
+
+    order.confirmed.push(quiet.token);
+    assert!(!may_discard(&order, &resending));
+    order.confirmed.push(resending.token);
+    assert!(may_discard(&order, &resending));
+}
+
+#[test]
+fn an_order_ends_with_its_store_or_with_an_undo_of_an_earlier_version() {
+    let orders = [order(1, RestoreAction::Withdraw, named(&["2"]))];
+    let deletion =
+        StoreDeletion { store: instance().store, site: at("north").site, next: Incarnation(1) };
+    let restores = Restores::of_orders(&orders, &[deletion]);
+    assert!(restores.open(&at("north")).is_empty());
+    assert_eq!(restores.open(&at("south")).len(), 1);
+
+    let orders = [
+        RestoreOrder { version: 3, ..order(1, RestoreAction::Reinstate, named(&["3"])) },
+        order(2, RestoreAction::Withdraw, named(&["2"])),
+    ];
+    assert_eq!(Restores::of_orders(&orders, &[]).open(&instance()), [&orders[1]]);
+}
+
+#[test]
+fn only_a_site_reports_for_its_store_and_only_the_home_for_a_shared_one() {
+    let keys = [1, 2].map(|seed| SigningKey::from_seed([seed; 32]).unwrap());
+    let [ship, south] = keys.each_ref().map(|key| NodeId::from_bytes(key.public()));
+    let signer =
+        |node| Some(Signer { node, labels: cell(if node == ship { "ship" } else { "south" }) });
+    let mut app = reverted();
+    app.providers.values_mut().for_each(|spec| spec.node = Some(ship));
+    let declared = Record::sign(
+        &keys[0],
+        RecordKey::App(app.name.clone()),
+        Hlc::default(),
+        RecordBody::of_app(app.clone()),
+    )
+    .unwrap();
+
+    for instance in [at("ship"), instance()] {
+        let report = |key, about, state| {
+            let report = RestoreReport {
+                instance: instance.clone(),
+                states: [(1, state)].into(),
+                warnings: None,
+            };
+            let body = RestoreReports { stores: vec![report] }.to_body();
+            Record::sign(key, RestoreReports::key(about), Hlc::default(), body)
+        };
+        let mut restores =
+            Restores::of_orders(&[order(1, RestoreAction::Withdraw, files(true))], &[]);
+        for record in [
+            report(&keys[0], ship, RestoreState::NoPoint),
+            report(&keys[1], south, RestoreState::Restored),
+        ] {
+            restores.add_reports(&record.unwrap(), signer, |_| Some(&declared));
+        }
+        assert_eq!(restores.report(&instance).states[&1], RestoreState::NoPoint);
+        report(&keys[1], ship, RestoreState::Restored).unwrap_err();
+
+        let spec = &app.providers[&instance.store.name];
+        assert!(may_have_served(&instance, spec, &signer(ship).unwrap(), &cell("hq")));
+        assert!(!may_have_served(&instance, spec, &signer(south).unwrap(), &cell("hq")));
+    }
 }

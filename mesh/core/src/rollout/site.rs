@@ -51,6 +51,8 @@ pub(super) struct SiteTrial {
     pub(super) postponed: Option<Postponed>,
     /// The id of the trial for which this node has just seen the window open.
     pub(super) opened: Option<String>,
+    /// Whether the version before it is withdrawn, and does not fit the restored data.
+    pub(super) is_one_way: bool,
     /// The newest version, whose update defines the units.
     newest: App,
     label: String,
@@ -108,14 +110,18 @@ impl Rollouts {
         let mut situation =
             Situation::new(self.me, (app, at), labels, unit, &self.verdicts, undivided);
         let shelf = self.shelves.entry(app.name.clone()).or_default();
-        let running = situation.running().and_then(|version| shelf.find(&version.id));
-        let is_withdrawn = running.is_some_and(|one| self.restores.is_withdrawn(one.app, labels));
+        let is_withdrawn = |shelf: &Shelf, version: &SiteVersion| {
+            shelf.find(&version.id).is_some_and(|one| self.restores.is_withdrawn(one.app, labels))
+        };
         let awaits_restore =
             situation.unit.unit().site().is_some() && self.restores.holds_version(app, labels);
-        // Once the data has gone back, the running version no longer fits it, so neither pilots nor a window delay the next.
-        let must_leave = is_withdrawn && !awaits_restore;
+        // Once the data is restored, the running version no longer fits it, so neither pilots nor a window delay the next.
+        let must_leave =
+            !awaits_restore && situation.running().is_some_and(|one| is_withdrawn(shelf, one));
         let version = match situation.running().filter(|_| awaits_restore) {
-            Some(running) if situation.staged.is_some() => situation.unchanged(running),
+            Some(running) if situation.staged.is_some() => {
+                situation.held_back(running, |one| is_withdrawn(shelf, one))
+            }
             _ if must_leave => situation.way_out(|app| self.restores.is_withdrawn(app, labels)),
             _ => situation.target(false),
         };
@@ -141,7 +147,13 @@ impl Rollouts {
         } else {
             situation.base(&choice.target, &chooser)
         };
+        let is_one_way = !awaits_restore
+            && base.as_ref().is_some_and(|base| is_withdrawn(shelf, base))
+            && !is_withdrawn(shelf, &choice.target);
         let mut trial = situation.trial(self.me, label, (choice, base), &chooser);
+        if is_one_way {
+            trial.forbid_rollback();
+        }
         trial.opened = opened;
         trial.postponed = awaited.and_then(|(version, window)| {
             let changed = (!version.values.is_empty()).then(|| known.current.declared_at());
@@ -308,6 +320,20 @@ impl<'a> Situation<'a> {
         (SiteVersion { retries: plan.retries_at(self.unit.unit()), ..newest }, false)
     }
 
+    /// The [target](Self::target) of a unit whose data is not restored yet. The revert may have arrived before the order,
+    /// and its trial then ends.
+    fn held_back(
+        &self,
+        running: &SiteVersion,
+        is_withdrawn: impl Fn(&SiteVersion) -> bool,
+    ) -> (SiteVersion, bool) {
+        let (tried, is_own_base) = self.unchanged(running);
+        let is_premature = is_withdrawn(running)
+            && !is_withdrawn(&tried)
+            && !self.unit.has_failed(&tried.trial(self.unit.unit()));
+        if is_premature { (running.clone(), true) } else { (tried, is_own_base) }
+    }
+
     /// The version that the unit runs, unless it is trying another.
     fn running(&self) -> Option<&SiteVersion> {
         let held = self.held.iter().map(|(_, version)| version);
@@ -439,6 +465,7 @@ impl<'a> Situation<'a> {
             others: self.others(&newest, target.id == newest, chooser),
             postponed: None,
             opened: None,
+            is_one_way: false,
             newest: self.app.clone(),
             label: label.into(),
             is_behind,
@@ -491,7 +518,16 @@ impl SiteTrial {
 
     /// Whether the unit has nothing to roll back to.
     pub(super) fn is_first(&self) -> bool {
-        self.base.is_none()
+        self.base.is_none() || self.is_one_way
+    }
+
+    /// Makes the unit try until the version starts. A failed probe would keep the withdrawn version serving, so only a
+    /// pilot makes one, for the sake of the other sites.
+    fn forbid_rollback(&mut self) {
+        self.is_one_way = true;
+        if let Some(update) = self.app.update.as_mut().filter(|_| self.pilot.is_none()) {
+            update.policy.probe = None;
+        }
     }
 
     /// Whether this node is about to leave an earlier version.

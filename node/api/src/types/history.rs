@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Digest, LocalName, NodeId};
-use wattle_contracts::record::{RestoreOrder, RestoreReport, VersionHealth};
+use wattle_contracts::record::{RestoreOrder, RestoreReport, StoreDeletion, VersionHealth};
+use wattle_mesh_core::restores::Restores;
 
 /// The known changes of one record key.
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,6 +34,16 @@ pub struct HistoryReply {
     /// The sites' reports on those orders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restore_reports: Vec<RestoreReport>,
+    /// For an app, the last deletions of its stores, which end the earlier orders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub store_deletions: Vec<StoreDeletion>,
+}
+
+impl HistoryReply {
+    /// Its orders, without the reports.
+    pub fn restores(&self) -> Restores {
+        Restores::of_orders(&self.restore_orders, &self.store_deletions)
+    }
 }
 
 /// One version of an app.

@@ -12,7 +12,6 @@ use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
 use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
-use wattle_mesh_core::restores::Restores;
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
     Client, ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest,
@@ -114,7 +113,7 @@ pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Res
         }
         known.push((version, declared));
     }
-    let restores = Restores::of_orders(&history.restore_orders);
+    let restores = history.restores();
     let mut refusals = refused_files(app, history)?;
     for name in manifest.providers.keys().filter(|_| is_declared) {
         let store = ComponentId::new(manifest.app.clone(), name.clone());

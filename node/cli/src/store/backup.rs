@@ -184,13 +184,13 @@ impl Restore {
         Ok((outcome, text))
     }
 
-    /// Only sends the file to the store's node. Returns the id and the digest of that upload.
-    pub(super) async fn upload(&self) -> Result<(u64, Digest)> {
+    /// Only sends the file to `home`, or else the store's node. Returns the id and the digest of that upload.
+    pub(super) async fn upload(&self, home: Option<NodeId>) -> Result<(u64, Digest)> {
         let file = File::open(&self.file)?;
         let size = file.metadata()?.len().saturating_sub(TRAILER_BYTES as u64);
         let begin = RestoreStep::Begin { size, replace: self.replace, wants_id: false };
-        let (id, _) = self.step(None, begin).await?;
-        let upload = Upload { at: &self.at, store: &self.store, home: None, id };
+        let (id, _) = self.step(home, begin).await?;
+        let upload = Upload { at: &self.at, store: &self.store, home, id };
         Ok((id, upload.send(&file, size).await?))
     }
 
@@ -223,7 +223,7 @@ fn other_store(file: &File, store: &ComponentId, id: Option<&str>) -> Option<Str
 }
 
 /// The first line of the backup in `file`.
-fn head(mut file: &File) -> Option<Value> {
+pub(super) fn head(mut file: &File) -> Option<Value> {
     file.rewind().ok()?;
     Deserializer::from_reader(file).into_iter::<Value>().next()?.ok()
 }

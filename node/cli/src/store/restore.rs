@@ -1,21 +1,25 @@
-//! `wattle store restore`: its arguments, and going back without a file.
+//! `wattle store restore`: its arguments, and the restores without a file.
 
 mod migration;
 mod overview;
+mod status;
+mod subject;
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{ArgGroup, Args};
 use futures::{StreamExt as _, stream};
-use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{ProviderSpec, RestoreState, StoreInstance, StoreSite};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{ProviderSpec, ReplicationMode, RestoreState, StoreInstance};
 use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::restores::Restores;
 use wattle_node_api::{DataLine, GO_BACK_QUESTION, GoBack, HistoryReply, NodesReply};
 
-use self::overview::{SiteOutcome, sites_of};
-pub(crate) use self::overview::{obstacle, unfinished};
+use self::overview::{SiteOutcome, instances_of, site_flag};
+pub(crate) use self::status::{obstacle, unfinished, unprotected};
 use super::backup;
 use super::moment::Moment;
 use crate::data_access::StoreArgs;
@@ -33,7 +37,7 @@ const CONCURRENT_SITES: usize = 16;
     group = ArgGroup::new("source").required(true).args(["into", "before_version", "moment", "undo"]),
 )]
 pub(crate) struct Restore {
-    /// The store that is to go back, or a file that `wattle store backup` has written, in this mesh or another.
+    /// The store to restore, or a file that `wattle store backup` has written, in this mesh or another.
     #[arg(value_name = "APP/STORE|FILE")]
     first: PathBuf,
     /// After a file: the store to fill. An app must declare it, with the contract of the original.
@@ -42,14 +46,15 @@ pub(crate) struct Restore {
     /// With a file: delete the data that the store has. By default, such a store is refused.
     #[arg(long, conflicts_with_all = ["before_version", "moment", "undo"])]
     replace: bool,
-    /// Go back to the data before the migrations that this version of the app has added, withdraw them, and revert the app.
+    /// Restore the data from before this version's migrations, withdraw them, and revert the app. This includes the app's
+    /// other stores that were migrated since.
     #[arg(long, value_name = "N")]
     before_version: Option<u64>,
-    /// Go back to this time of the store's `history`: '2026-12-28 14:00' in this machine's time zone, 2026-12-28T13:00Z, or
+    /// Restore to this time of the store's `history`: '2026-12-28 14:00' in this machine's time zone, 2026-12-28T13:00Z, or
     /// '10min ago'.
     #[arg(long = "at", value_name = "TIME")]
     moment: Option<Moment>,
-    /// Take back the last restore that used no file.
+    /// Undo the last restore, or the last import with --replace.
     #[arg(long)]
     undo: bool,
     /// With --before-version: change neither the data nor the app, but accept corrected files in place of those migrations.
@@ -76,11 +81,13 @@ pub(crate) struct Restore {
 struct GoingBack {
     args: Restore,
     history: HistoryReply,
+    restores: Restores,
+    nodes: NodesReply,
     spec: ProviderSpec,
     /// The store at the selected site; without a site if it has none, or all are selected.
     scope: StoreInstance,
-    /// The selected sites. A store without sites has one entry.
-    sites: Vec<Option<StoreSite>>,
+    /// The store at each selected site.
+    instances: Vec<StoreInstance>,
 }
 
 impl Restore {
@@ -115,101 +122,139 @@ impl GoingBack {
 
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let mut scope = StoreInstance { store: store.clone(), site: None };
-        let sites = if args.all_sites {
+        let instances = if args.all_sites {
             ensure!(
                 !nodes.partial || spec.per.is_none(),
                 "this node does not know all sites: run the command at a central site, such as the office"
             );
-            sites_of(&spec, &nodes)
+            instances_of(store, &spec, &nodes)
         } else {
             let found = args.at.site.instance(store, &Target::Provider(&spec), &nodes)?;
             scope.site = found.map(|found| found.site.into());
-            vec![scope.site.clone()]
+            vec![scope.clone()]
         };
-        Ok(Self { args, history, spec, scope, sites })
+        Ok(Self { args, restores: history.restores(), history, nodes, spec, scope, instances })
     }
 
-    /// Sends each site its state at `moment`, one after another, and takes them back to that.
+    /// Sends each site its state at `moment`, one after another, and restores that.
     async fn at_time(&self, moment: Moment) -> Result<()> {
         let mut sites = Vec::new();
-        for site in &self.sites {
-            let mut outcome = match self.upload(site, moment).await {
-                Ok(request) => self.ask(site, &request).await,
-                Err(error) => SiteOutcome {
-                    site: site.clone(),
-                    state: None,
-                    error: Some(format!("{error:#}")),
-                },
-            };
-            if let Some(RestoreState::Unconfirmed(preview)) = &mut outcome.state {
-                preview.taken_at.0 = moment.0;
-            }
-            sites.push(outcome);
+        for instance in &self.instances {
+            let preview = self.preview_moment(instance, moment).await;
+            sites.push(preview.unwrap_or_else(|error| SiteOutcome::failed(instance, &error)));
         }
-        self.go_back(sites).await
+        self.confirm_previews(sites).await
     }
 
-    /// Uploads the backup of `site` at `moment`, and returns the request for its preview.
-    async fn upload(&self, site: &Option<StoreSite>, moment: Moment) -> Result<GoBack> {
+    /// Uploads the backup of `instance` at `moment`, and previews its restore.
+    async fn preview_moment(
+        &self,
+        instance: &StoreInstance,
+        moment: Moment,
+    ) -> Result<SiteOutcome> {
         let folder = tempfile::tempdir().context("can't create a temporary folder")?;
         let file = folder.path().join("backup");
-        let store = self.scope.store.clone();
-        let past = StoreArgs { moment: Some(moment), ..self.at(site) };
+        let store = &instance.store;
+        let past = StoreArgs { moment: Some(moment), ..self.at(instance) };
         backup::Backup { store: store.clone(), file: file.clone(), at: past }.write().await?;
+        // The history of an each-side store has only snapshots.
+        let head = backup::head(&File::open(&file)?);
+        let taken_at =
+            head.and_then(|head| head.get("taken_at")?.as_str()?.parse().ok()).unwrap_or(moment);
 
-        let restore = backup::Restore { file, store, replace: true, at: self.at(site) };
-        let (upload, digest) = restore.upload().await?;
-        Ok(GoBack::PreviewUpload { upload, digest })
+        let Ok(replica) = self.replica_of(instance).await else {
+            let site = site_flag(instance);
+            bail!(
+                "no node that serves it responds. Write that state to a file here: `wattle store backup {store} {0}.backup{site} \
+                 --at {moment}`. Take the file there, and run: `wattle store restore {0}.backup {store}{site} --replace`",
+                store.name
+            );
+        };
+        let restore =
+            backup::Restore { file, store: store.clone(), replace: true, at: self.at(instance) };
+        let (upload, digest) = restore.upload(replica).await?;
+
+        let mut outcome =
+            self.ask(instance, replica, GoBack::PreviewUpload { upload, digest }).await;
+        if let Some(RestoreState::Unconfirmed(preview)) = &mut outcome.state {
+            preview.taken_at.0 = taken_at.0;
+        }
+        Ok(outcome)
     }
 
-    /// Takes back the last order, or the restores that are newer than it.
+    /// Undoes the last order, or the restores that are newer than it.
     async fn undo(&self) -> Result<()> {
         let order = self.last_order();
-        let mut sites = self.ask_all(&GoBack::PreviewUndo).await;
+        let preview = |instance: StoreInstance| async move {
+            let replica = if self.is_each_side() {
+                self.replica_of(&instance).await.ok().flatten()
+            } else {
+                None
+            };
+            self.ask(&instance, replica, GoBack::PreviewUndo).await
+        };
+        let mut sites: Vec<_> = stream::iter(self.instances.clone())
+            .map(preview)
+            .buffered(CONCURRENT_SITES)
+            .collect()
+            .await;
         sites.retain(|site| match &site.state {
             Some(RestoreState::Unconfirmed(preview)) => {
                 order.is_none_or(|order| order.id < preview.point)
             }
-            state => state.is_none(),
+            state => *state != Some(RestoreState::NoPoint),
         });
+
         match order {
             Some(order) if sites.iter().all(|site| site.state.is_none()) => {
                 self.undo_order(order).await
             }
             _ if sites.is_empty() => bail!(
-                "`{}` has no restore to undo here. That of a file can't be undone, and that of a migration at one site \
-                 needs the same --site",
+                "`{}` has no restore to undo here. That of a migration at one site needs the same --site, and that of an \
+                 each-side store the same node",
                 self.scope.store
             ),
-            _ => self.go_back(sites).await,
+            _ => self.confirm_previews(sites).await,
         }
     }
 
     /// Confirms the previews of `sites`, each at its node.
-    async fn go_back(&self, sites: Vec<SiteOutcome>) -> Result<()> {
+    async fn confirm_previews(&self, sites: Vec<SiteOutcome>) -> Result<()> {
         ensure!(!sites.is_empty(), "`{}` has no site yet", self.scope.store);
         if sites.iter().all(|site| site.preview().is_none()) {
             return self.finish(&sites, None);
         }
-        if !self.approve("", &sites)? {
+        let plan = if self.is_each_side() {
+            "One replica is restored, and the others merge that. Writes that have not reached it yet are merged later."
+        } else {
+            ""
+        };
+        if !self.approve(plan, &sites)? {
             return Ok(());
         }
+
         let confirm = |site: SiteOutcome| async move {
             let Some(preview) = site.preview() else { return site };
-            self.ask(&site.site, &GoBack::Confirm { point: preview.point, token: preview.token })
-                .await
+            let request = GoBack::Confirm { point: preview.point, token: preview.token };
+            self.ask(&site.instance, site.replica, request).await
         };
         let sites: Vec<_> =
             stream::iter(sites).map(confirm).buffered(CONCURRENT_SITES).collect().await;
         self.finish(&sites, None)
     }
 
-    async fn ask_all(&self, request: &GoBack) -> Vec<SiteOutcome> {
-        let asked = stream::iter(&self.sites).map(|site| self.ask(site, request));
-        asked.buffered(CONCURRENT_SITES).collect().await
+    /// The replica that gets all steps, if several serve `instance`. Fails if no node does.
+    async fn replica_of(&self, instance: &StoreInstance) -> Result<Option<NodeId>> {
+        let (_, node) = self.at(instance).connect(None, &instance.store).await?;
+        Ok(self.is_each_side().then_some(node))
     }
 
-    async fn ask(&self, site: &Option<StoreSite>, request: &GoBack) -> SiteOutcome {
+    async fn ask(
+        &self,
+        instance: &StoreInstance,
+        replica: Option<NodeId>,
+        request: GoBack,
+    ) -> SiteOutcome {
         let mut state = None;
         let mut on_line = |line| {
             if let DataLine::Restore(found) = line {
@@ -217,20 +262,22 @@ impl GoingBack {
             }
             Ok(true)
         };
-        let asked =
-            self.at(site).ask(&self.scope.store, (GO_BACK_QUESTION, request), &mut on_line).await;
-        SiteOutcome {
-            site: site.clone(),
-            state,
-            error: asked.err().map(|error| format!("{error:#}")),
+        let question = (GO_BACK_QUESTION, &request);
+        match self.at(instance).ask_at(replica, &instance.store, question, &mut on_line).await {
+            Ok(_) => SiteOutcome { instance: instance.clone(), state, error: None, replica },
+            Err(error) => SiteOutcome::failed(instance, &error),
         }
     }
 
-    /// The flags that address the present data at `site`.
-    fn at(&self, site: &Option<StoreSite>) -> StoreArgs {
+    /// The flags that address the present data of `instance`.
+    fn at(&self, instance: &StoreInstance) -> StoreArgs {
         let mut at = self.args.at.clone();
-        at.site = site.as_ref().map(SiteArgs::at).unwrap_or_default();
+        at.site = instance.site.as_ref().map(SiteArgs::at).unwrap_or_default();
         at
+    }
+
+    fn is_each_side(&self) -> bool {
+        self.spec.replication_mode() == Some(ReplicationMode::EachSide)
     }
 
     fn node(&self) -> &NodeArgs {

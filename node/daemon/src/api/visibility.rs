@@ -79,11 +79,14 @@ impl Caller {
         }
         let foreign =
             reply.restore_reports.iter_mut().filter(|one| !self.covers(&one.instance.store.app));
-        for state in foreign.flat_map(|report| report.states.values_mut()) {
-            match state {
-                RestoreState::Unconfirmed(preview) => preview.discards = vec![HIDDEN.into()],
-                RestoreState::Failed(why) => hide(why),
-                _ => {}
+        for report in foreign {
+            report.warnings = None;
+            for state in report.states.values_mut() {
+                match state {
+                    RestoreState::Unconfirmed(preview) => preview.discards = vec![HIDDEN.into()],
+                    RestoreState::Failed(why) | RestoreState::NotKept(why) => hide(why),
+                    _ => {}
+                }
             }
         }
         reply

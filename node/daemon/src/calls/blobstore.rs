@@ -71,8 +71,7 @@ impl CallRouter {
         let (route, _pass) = self.enter(provider, route).await?;
         let to = match route {
             Route::Local(server) => {
-                let _unpaused = self.providers.pauses().pass(provider, true).await;
-                return serve(&*self.providers, (provider, server), request, data).await;
+                return self.execute_blob_request(provider, server, request, data).await;
             }
             Route::Remote(to) => to,
         };
@@ -84,6 +83,18 @@ impl CallRouter {
         };
         let answer = wire::decode(&reply.payload).map_err(|error| wire_error(provider, &error))?;
         Ok(BlobAnswer { reply: answer, data: reply.body.map(data_of) })
+    }
+
+    /// Executes `request` on this node, after any restore of the store.
+    async fn execute_blob_request(
+        &self,
+        provider: &ComponentId,
+        server: LocalProvider<'_>,
+        request: BlobRequest,
+        data: Option<BlobData>,
+    ) -> Result<BlobAnswer, CallError> {
+        let _pass = self.providers.pauses().pass(provider, true).await;
+        serve(&*self.providers, (provider, server), request, data).await
     }
 
     /// Forwards a request with the data of an object. The response follows all of the data, so an idle timeout applies
@@ -171,9 +182,8 @@ impl CallRouter {
                     self.authorizer.authorize_request_ingress(authorized, route, &asked, 0)?
                 };
                 let _pass = self.providers.enter_served_store(provider, &server).await?;
-                let _unpaused = self.providers.pauses().pass(provider, true).await;
                 let data = body.map(|body| limited(data_of(body), &link.options.grant));
-                serve(&*self.providers, (provider, server), request, data).await?
+                self.execute_blob_request(provider, server, request, data).await?
             }
             Err(why) => BlobReply::Failed(why.to_string()).into(),
         };

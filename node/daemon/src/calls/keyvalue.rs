@@ -135,8 +135,6 @@ impl LinkedStore {
         let (to, request) = match router.serving_node(desired, link, call, is_declared) {
             ServingNode::Remote(to) => (to, request),
             ServingNode::Local => {
-                let _pass =
-                    router.providers.pauses().pass(provider, request.operation.is_write()).await;
                 match router.providers.served_stores().handle(provider, backend, request).await? {
                     StoreOutcome::Reply(reply) => return Ok(granted(reply, &link.options.grant)),
                     // This call waits for the new home, as one from another node does.
@@ -242,7 +240,6 @@ impl CallRouter {
             ((None, request), permit)
         };
         let link = self.authorizer.authorize_store_ingress(authorized, &header.route, &request)?;
-        let _pass = self.providers.pauses().pass(provider, request.operation.is_write()).await;
         let outcome = match (attempt, self.providers.replicas().service(provider)) {
             (Some(attempt), Some(Service::KeyValue(leader))) => {
                 stores.attempt(provider, &*leader, request, attempt).await

@@ -141,7 +141,6 @@ impl CallRouter {
         if node == self.state.id()
             && let Some(Service::KeyValue(leader)) = self.providers.replicas().service(store)
         {
-            let _pass = self.providers.pauses().pass(store, request.operation.is_write()).await;
             let stores = self.providers.served_stores();
             return Ok(stores.attempt(store, &*leader, request.clone(), attempt).await);
         }

@@ -11,9 +11,10 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_providers::backends::{BackendSource as _, Backends, Service};
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::KeyPage;
+use wattle_node_providers::pauses::Pauses;
 use wattle_node_storage::state::KeySnapshot;
 use wattle_node_stores::ProviderAccess;
-use wattle_node_stores::data_access::{Pauses, RestorePoints};
+use wattle_node_stores::data_access::RestorePoints;
 use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::replicas::ReplicaHost;
 
@@ -123,6 +124,7 @@ impl ProviderAccess for ProviderHost {
 
     fn forget_schema(&self, store: &ComponentId) {
         self.migrations.forget(store);
+        self.restore_points.note_replacement();
         self.relays.forget(store);
         self.later.forget(store);
     }

@@ -17,6 +17,7 @@ use super::embedded::{EmbeddedStore, Handled};
 use super::{Attempt, AttemptOutcome, KeyPage, Store};
 use crate::backends::{BackendSource, Service};
 use crate::error::BackendError;
+use crate::pauses::Pauses;
 use crate::replication::ReplicaAccess;
 
 /// Maximum length of a chain of switched stores that is followed.
@@ -59,6 +60,9 @@ pub enum StoreOutcome {
 pub trait StoreHost: BackendSource {
     /// Its embedded stores, and its notes on moves and switches of any store.
     fn tables(&self) -> &KeyValueTables;
+
+    /// The pauses of the stores that are being restored.
+    fn restore_pauses(&self) -> &Pauses;
 
     /// The apps in force.
     fn desired_state(&self) -> Arc<DesiredState>;
@@ -140,6 +144,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         backend: StoreBackend<'_>,
         request: KeyValueRequest,
     ) -> Result<StoreOutcome, CallError> {
+        let _pass = self.0.restore_pauses().pass(store, request.operation.is_write()).await;
         if let Some(end) = self.0.hold_end(store) {
             end.await?;
             if !self.serves(&self.0.desired_state(), store) {
@@ -168,6 +173,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         request: KeyValueRequest,
         attempt: Attempt,
     ) -> AttemptOutcome {
+        let _pass = self.0.restore_pauses().pass(store, request.operation.is_write()).await;
         let request = match leader.handle_once(request, attempt).await {
             AttemptOutcome::NotServed(request) => request,
             outcome => return outcome,

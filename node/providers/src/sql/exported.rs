@@ -1,4 +1,4 @@
-//! Compares the files that [`Databases::export`](super::Databases::export) has written. Everything here blocks.
+//! Compares the files that a [`DatabasesSnapshot`](super::DatabasesSnapshot) has written. Everything here blocks.
 
 use std::path::Path;
 
@@ -11,6 +11,15 @@ pub struct DatabaseSummary {
     pub fingerprint: Digest,
     /// The path and the checksum of each applied migration.
     pub migrations: Vec<(String, String)>,
+}
+
+/// The changes since an earlier state.
+#[derive(Default)]
+pub struct Differences {
+    /// A line for each table, bucket or container.
+    pub lines: Vec<String>,
+    /// Whether the earlier state has messages that have left the outbox since.
+    pub resends: bool,
 }
 
 /// The numbers of entries that differ from an earlier state.
@@ -49,7 +58,7 @@ pub fn summary(file: &Path, known: Option<Digest>) -> Result<DatabaseSummary> {
 }
 
 /// Describes the changes from `old` to `new`, one line for each table. A missing file counts as empty.
-pub fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Vec<String>> {
+pub fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Differences> {
     #[cfg(feature = "sqlite")]
     return super::sqlite::compare::differences(old, new);
     #[cfg(not(feature = "sqlite"))]

@@ -174,13 +174,6 @@ impl Databases for SqliteDatabases {
         })
     }
 
-    fn export<'a>(&'a self, database: &'a str, to: PathBuf) -> BoxFuture<'a, Result<(), SqlError>> {
-        Box::pin(async move {
-            let connection = self.pool(database)?.take().await?;
-            connection.finish(move |connection| transfer::export(connection, &to)).await
-        })
-    }
-
     fn import<'a>(
         &'a self,
         database: &'a str,

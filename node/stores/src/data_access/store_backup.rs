@@ -170,6 +170,7 @@ impl DataAccess {
             .filter(|_| wants_id)
             .map(|origin| DataLine::StoreId(origin.id));
 
+        let access = self.clone();
         // A restore that has begun to write continues if the operator disconnects.
         let task = tokio::spawn(async move {
             match step {
@@ -184,7 +185,12 @@ impl DataAccess {
                 }
                 RestoreStep::Finish { upload, digest } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest)?;
-                    let entries = load::load(&store, &uploads, file, replace).await?;
+                    let load = load::load(&store, &uploads, file, replace).boxed();
+                    let entries = if replace {
+                        access.undoably(&store.id, Some(digest), load).await?
+                    } else {
+                        load.await?
+                    };
                     if let Some(instance) = instance {
                         let event = StoreEventKind::Restored { at: timestamp::now() };
                         let recorded = store.providers.replicas().record(&instance, event).await;

@@ -93,6 +93,7 @@ impl LocalReplica {
     }
 
     async fn receive(&self, difference: Difference, part: Part) -> Result<()> {
+        let _merging = self.merging.read().await;
         self.store.receive(difference, part).await.inspect_err(|error| self.not_stored(error))
     }
 

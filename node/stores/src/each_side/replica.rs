@@ -44,6 +44,8 @@ pub struct LocalReplica {
     pub(super) offers: Mutex<Offers>,
     /// Held while a difference of several steps is received.
     pub staging: tokio::sync::Mutex<()>,
+    /// Read while changes are merged, and written by a restore, which must see all that it discards.
+    pub(crate) merging: Arc<tokio::sync::RwLock<()>>,
     plan: Mutex<Arc<Plan>>,
     pub(super) peers: Mutex<Peers>,
     pub(super) status: Mutex<Option<MergeStatus>>,
@@ -91,6 +93,7 @@ impl LocalReplica {
             folder,
             offers: Mutex::default(),
             staging: tokio::sync::Mutex::default(),
+            merging: Arc::default(),
             plan: Mutex::new(Arc::new(plan)),
             peers: Mutex::default(),
             status: Mutex::default(),

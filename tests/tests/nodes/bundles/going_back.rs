@@ -50,16 +50,23 @@ async fn knows(node: &TestNode, others: &[&TestNode]) {
     .await;
 }
 
+/// Writes and signs these migrations for each of the `databases`, which are subfolders.
+async fn write_migrations(mesh: &TestMesh, files: &[&str], databases: &[&str]) {
+    let folder = mesh.folder().join("sql");
+    _ = fs::remove_dir_all(&folder);
+    _ = fs::remove_file(mesh.folder().join("sql.sig"));
+    for database in databases.iter().map(|name| folder.join(name)) {
+        fs::create_dir_all(&database).unwrap();
+        for (text, number) in files.iter().zip(1..) {
+            fs::write(database.join(format!("00{number}_step.sql")), text).unwrap();
+        }
+    }
+    mesh.publisher().sign_beside(&folder).await;
+}
+
 /// Applies the guestbook with these migrations, and with `more` settings of its store.
 async fn deploy(gap: &Gap, files: &[&str], more: &str) -> Answer {
-    let folder = gap.mesh.folder().join("sql");
-    _ = fs::remove_dir_all(&folder);
-    _ = fs::remove_file(gap.mesh.folder().join("sql.sig"));
-    fs::create_dir(&folder).unwrap();
-    for (text, number) in files.iter().zip(1..) {
-        fs::write(folder.join(format!("00{number}_step.sql")), text).unwrap();
-    }
-    gap.mesh.publisher().sign_beside(&folder).await;
+    write_migrations(&gap.mesh, files, &[""]).await;
     let text = ManifestText::of_example("guestbook")
         .with("[component.guestbook]", &format!("[component.guestbook]\n{PER_SITE}"))
         .with(
@@ -87,11 +94,28 @@ async fn has(node: &TestNode, guests: &[(&str, u32)]) {
     .await;
 }
 
+/// Repeats a command until it succeeds, and prints `part`.
+async fn prints(node: &TestNode, line: &str, part: &str) {
+    eventually(&format!("`{line}` prints `{part}`"), PATIENCE, async || {
+        let answer = node.verb(line.split(' ')).await;
+        holds(answer.code == Some(0) && answer.stdout.contains(part), answer)
+    })
+    .await;
+}
+
+/// The value that [`HARMFUL`] resets, in the database that `place` names.
+async fn times(node: &TestNode, place: &str) -> u32 {
+    let query = "SELECT times FROM guests WHERE name = 'anna'";
+    let rows = node.verb(["sql"].into_iter().chain(place.split(' ')).chain([query])).await.ok();
+    rows.lines().last().unwrap().trim().parse().unwrap()
+}
+
 async fn has_points(node: &TestNode, count: usize) {
     eventually("the node has the restore points", PATIENCE, async || {
         let all = fs::read_dir(node.data().join("restore-points")).into_iter().flatten().flatten();
-        let found =
-            all.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).count();
+        let found = all
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with("guestbook.guests"))
+            .count();
         holds(found == count, found)
     })
     .await;
@@ -134,19 +158,19 @@ async fn one_command_undoes_a_migration_at_all_shops_and_a_ship_that_has_sold_si
 
     let preview = eventually("both shops are previewed", PATIENCE, async || {
         let preview = restore(office, "--before-version 2 --all-sites").await;
-        if preview.stdout.matches("back to").count() == 2 {
+        if preview.stdout.matches("will be restored to").count() == 2 {
             Ok(preview)
         } else {
             Err(preview.stdout)
         }
     })
     .await;
-    for part in ["table guests: 1 row added, 1 row changed", "after which nothing was written"] {
+    for part in ["table guests: 1 row added, 1 row changed", "has written nothing since"] {
         assert!(preview.stdout.contains(part), "{preview:?}");
     }
     assert!(preview.refused().contains("add --yes"));
     let undone = restore(office, "--before-version 2 --all-sites --yes").await;
-    assert!(undone.stderr.contains("has not gone back at 1 of 3 sites"), "{undone:?}");
+    assert!(undone.stderr.contains("is not restored at 1 of 3 sites"), "{undone:?}");
     has(&north[0], &[("anna", 10)]).await;
     has(&south, &[("anna", 10)]).await;
     assert!(deploy(&gap, &[INIT, HARMFUL], REPLICAS).await.refused().contains("was withdrawn"));
@@ -198,13 +222,15 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     let corrected = format!("DELETE FROM guests WHERE name != lower(name); {UNIQUE}");
     assert!(deploy(&gap, &[INIT, &corrected], "").await.refused().contains("was edited"));
     restore(office, "--before-version 2 --all-sites --keep-data --yes").await.ok();
-    deploy(&gap, &[INIT, &corrected], "").await.ok();
+    let twin =
+        format!("contract = \"wattle:sql\"\n[provider.twin]\n{PER_SITE}\nmigrations = \"sql\"");
+    deploy(&gap, &[INIT, &corrected], &twin).await.ok();
     hear(&gap, 3, "").await;
     has(ship, &[("anna", 10)]).await;
     has(&old, &[("anna", 10), ("Bo", 1)]).await;
 
-    // A new home can go back, and a ship without new writes needs no confirmation.
-    deploy(&gap, &[INIT, &corrected, HARMFUL], "").await.ok();
+    // One command restores two stores on two nodes, of which one is a new home.
+    deploy(&gap, &[INIT, &corrected, HARMFUL], &twin).await.ok();
     hear(&gap, 4, "").await;
     let [new] = Up::start_all([till(mesh, "north", "new")]).await;
     knows(office, &[&new]).await;
@@ -213,8 +239,16 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     has_points(&new, 3).await;
     restore(office, "--before-version 4 --all-sites --yes").await.refused();
     has(&new, &[("anna", 10), ("Bo", 1)]).await;
+    assert_eq!(times(&old, "guestbook/twin").await, 10);
+
+    // A write to one store holds up both. Without new writes, the ship needs no confirmation.
+    ship.verb(["sql", "guestbook/twin", "UPDATE guests SET times = 1"]).await.ok();
+    hear(&gap, 4, "waits for the other stores").await;
+    has(ship, &[("anna", 0)]).await;
+    ship.verb(["sql", "guestbook/twin", "UPDATE guests SET times = 0"]).await.ok();
     hear(&gap, 5, "").await;
     has(ship, &[("anna", 10)]).await;
+    assert_eq!(times(ship, "guestbook/twin").await, 10);
 
     office.verb(["app", "rm", "guestbook"]).await.ok();
     office.verb(["store", "rm", STORE, "--cell", "north", "--yes"]).await.ok();
@@ -223,15 +257,16 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stores_go_back_to_a_time_and_no_write_is_discarded_unseen() {
+async fn stores_are_restored_to_a_time_and_no_write_is_discarded_unseen() {
     let mesh = TestMesh::new().await;
-    let [office, shop] =
+    let [office, mut shop] =
         Up::start_all([node_of(&mesh, "hq", "office"), till(&mesh, "north", "shop")]).await;
     meet(&[&office, &shop], PATIENCE).await;
     let kept = format!("{PER_SITE}\nhistory = {{ on = {{ cell = \"hq\" }} }}\n");
     let manifest = format!(
         "app = \"guestbook\"\n[provider.guests]\ncontract = \"wattle:sql\"\n{kept}\
-         [provider.keys]\ncontract = \"wasi:keyvalue\"\n{kept}"
+         [provider.keys]\ncontract = \"wasi:keyvalue\"\n{kept}\
+         [provider.carts]\ncontract = \"wasi:keyvalue\"\nreplicas = 2\nduring_partition = \"each-side\"\n{kept}"
     );
     office.apply(&mesh.write("app.toml", manifest)).await.ok();
     let run = async |line: &str| {
@@ -246,6 +281,7 @@ async fn stores_go_back_to_a_time_and_no_write_is_discarded_unseen() {
     office.verb(["sql", STORE, INIT]).await.ok();
     run("store history guestbook/keys --verify").await;
     run("store history guestbook/guests --verify").await;
+    run("store history guestbook/carts --verify").await;
     let then = jiff::Timestamp::now();
 
     run("kv rm guestbook/keys tea").await;
@@ -255,6 +291,15 @@ async fn stores_go_back_to_a_time_and_no_write_is_discarded_unseen() {
     assert_eq!(run("kv ls guestbook/keys").await, "tea\n");
     run("store restore guestbook/keys --undo --yes").await;
     assert_eq!(run("kv ls guestbook/keys").await, "milk\n");
+
+    run("kv put guestbook/carts anna tea").await;
+    let merged =
+        office.verb(format!("store restore guestbook/carts --at {then} --yes").split(' ')).await;
+    assert!(merged.stderr.contains("using the snapshot of"), "{merged:?}");
+    assert!(merged.ok().contains("1 key added"));
+    assert_eq!(run("kv ls guestbook/carts").await, "");
+    run("store restore guestbook/carts --undo --yes").await;
+    assert_eq!(run("kv ls guestbook/carts").await, "anna\n");
 
     // Each acknowledged sale is in the store at the end, or was in the preview of a restore that succeeded.
     assert!(restore(&office, "--undo --yes").await.refused().contains("no restore to undo"));
@@ -277,4 +322,76 @@ async fn stores_go_back_to_a_time_and_no_write_is_discarded_unseen() {
     let left =
         office.verb(["sql", STORE, "SELECT count(*) AS n FROM guests WHERE times = 1"]).await;
     assert_eq!(left.ok(), format!("n\n{}\n", 12 - discarded));
+
+    undo_in_a_shared_store(&mesh, &office).await;
+
+    // A site without contact gets its earlier state as a file.
+    shop.kill();
+    let advice = eventually("the shop is known to be away", PATIENCE, async || {
+        let why = office
+            .verb(format!("store restore guestbook/keys --site north --at {then}").split(' '))
+            .await
+            .stderr;
+        if why.contains("Take the file there") { Ok(why) } else { Err(why) }
+    })
+    .await;
+    let advice = advice.replace("keys.backup", mesh.folder().join("keys.backup").to_str().unwrap());
+    let commands: Vec<_> =
+        advice.split('`').filter_map(|part| part.strip_prefix("wattle ")).collect();
+    run(commands[0]).await;
+    shop.restart().await;
+    prints(&shop, commands[1], "restored").await;
+    prints(&shop, "kv ls guestbook/keys", "tea").await;
+}
+
+/// Undoes migrations and an import in a store that has two databases and no sites.
+async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
+    const MANIFEST: &str = "app = \"books\"\n[provider.all]\ncontract = \"wattle:sql\"\non = { cell = \"hq\" }\nmigrations = \"sql\"\n";
+    let deploy = async |files: &[&str]| {
+        write_migrations(mesh, files, &["", "other"]).await;
+        office.apply(&mesh.write("books.toml", MANIFEST)).await
+    };
+    let run = async |line: &str| office.verb(line.split(' ')).await;
+    let both = async || {
+        [times(office, "books/all").await, times(office, "books/all --database other").await]
+    };
+
+    // A file has taken the place of the folder for restore points.
+    let obstacle = office.data().join("restore-points");
+    fs::write(&obstacle, "").unwrap();
+    deploy(&[INIT]).await.ok();
+    deploy(&[INIT, DOUBLE]).await.ok();
+    prints(office, "status books", "the migration 002_step.sql at").await;
+    assert!(
+        run("store restore books/all --before-version 2 --yes")
+            .await
+            .refused()
+            .contains("none could be taken")
+    );
+    fs::remove_file(obstacle).unwrap();
+
+    deploy(&[INIT, DOUBLE, HARMFUL]).await.ok();
+    let backup = mesh.folder().join("books.backup").display().to_string();
+    run(&format!("store backup books/all {backup}")).await.ok();
+    run("store restore books/all --before-version 3 --yes").await.ok();
+    assert_eq!(both().await, [20, 20]);
+
+    // A backup brings the migration back.
+    let again = "store restore books/all --all-sites --before-version 3";
+    run(&format!("store restore {backup} books/all --replace")).await.ok();
+    prints(office, "status books", &format!("from a backup; to undo it: wattle {again}")).await;
+    run(&format!("{again} --yes")).await.ok();
+    assert_eq!(both().await, [20, 20]);
+
+    let rows = mesh.write("rows.csv", "name,times\nanna,7\n");
+    run(&format!("store import books/all {} --table guests --replace", rows.display())).await.ok();
+    assert_eq!(both().await, [7, 20]);
+    run("store restore books/all --undo --yes").await.ok();
+    assert_eq!(both().await, [20, 20]);
+
+    // The next store of this name has no orders.
+    run("app rm books").await.ok();
+    run("store rm books/all --yes").await.ok();
+    deploy(&[INIT, DOUBLE, HARMFUL]).await.ok();
+    assert_eq!(both().await, [0, 0]);
 }

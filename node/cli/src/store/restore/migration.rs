@@ -1,293 +1,392 @@
-//! Withdraws or reinstates the migrations of a version: declares the order, reverts the app, and waits for the sites.
+//! Withdraws or reinstates the migrations of a version: declares the orders, reverts the app, and waits for the sites.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use futures::future::{Either, select};
+use futures::{StreamExt as _, stream};
 use http::Method;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{
-    App, Migration, RestoreAction, RestoreOrder, RestoreState, VersionHealth,
+    App, Migration, RestoreAction, RestoreOrder, RestoreState, StoreInstance,
 };
-use wattle_mesh_core::app_versions::is_same_version;
-use wattle_mesh_core::restores::{Restores, fits};
+use wattle_mesh_core::restores::Readiness;
+use wattle_node_api::GoBack;
 use wattle_node_api::signing::Asked;
-use wattle_node_api::{GoBack, VersionInfo};
 use wattle_node_local::timestamp;
 
-use super::GoingBack;
-use super::overview::{SiteOutcome, reported};
+use super::overview::{SiteOutcome, instances_of, repetition, reported};
+use super::subject::{Subject, version_for};
+use super::{CONCURRENT_SITES, GoingBack};
 use crate::output::print;
 use crate::{revert, versions};
 
 /// Interval between two reads of the sites' reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time that the revert still gets once a site has reported that it waits.
-const DECLARE_TIME: Duration = Duration::from_secs(10);
+/// The orders of one command.
+struct Orders {
+    /// Each with the instances that it is given to. That of the named store is the first.
+    all: Vec<(RestoreOrder, Vec<StoreInstance>)>,
+    /// A sentence for each migrated store that gets none.
+    omissions: Vec<String>,
+}
+
+impl Orders {
+    fn named(&self) -> Result<&RestoreOrder> {
+        self.all.first().map(|(order, _)| order).context("no store is selected")
+    }
+
+    fn addressed(&self) -> impl Iterator<Item = (&RestoreOrder, &StoreInstance)> {
+        self.all
+            .iter()
+            .flat_map(|(order, instances)| instances.iter().map(move |instance| (order, instance)))
+    }
+
+    fn files(&self) -> String {
+        let each =
+            self.all.iter().map(|(order, _)| format!("{} of `{}`", order.paths(), order.store));
+        each.collect::<Vec<_>>().join(" and ")
+    }
+}
 
 impl GoingBack {
     pub(super) async fn before_version(&self, version: u64) -> Result<()> {
-        // A ship may report after the version has left the app's history.
-        let files = match self.orders().rfind(|order| order.version == version) {
-            Some(order) => order.files.clone(),
-            None => self.added_by(version)?,
+        let store = &self.scope.store;
+        let earlier = self.restores.orders().rfind(|order| {
+            order.store == *store
+                && order.version == version
+                && order.action != RestoreAction::KeepData
+        });
+        let subject = match earlier {
+            // A ship may report after the version has left the app's history.
+            Some(order) => Subject::of_version(&self.history, store, version)
+                .ok()
+                .filter(|subject| subject.added == order.added)
+                .unwrap_or_else(|| Subject::of_order(&self.history, order)),
+            None if self.args.keep_data => Subject::of_store(&self.history, store, version)?,
+            None => Subject::of_version(&self.history, store, version)?,
         };
         if !self.args.keep_data {
-            self.check_uncorrected(&files)?;
-            return self.carry_out(self.order(RestoreAction::Withdraw, version, files)).await;
+            let orders = self.orders(RestoreAction::Withdraw, subject)?;
+            for (order, _) in &orders.all {
+                self.check_uncorrected(order, earlier.is_some())?;
+            }
+            return self.carry_out(orders).await;
         }
 
-        let order = self.order(RestoreAction::KeepData, version, files);
+        let orders = self.orders(RestoreAction::KeepData, subject)?;
         let plan = format!(
             "{}: no data changes. A database that has applied {} keeps that, and skips a corrected file of the same name.",
             self.scope,
-            order.paths()
+            orders.files()
         );
         if self.approve(&plan, &[])? {
-            self.declare(&order).await?;
-            self.finish(&[], Some(&order))?;
+            self.declare(&orders).await?;
+            self.finish(&[], Some(orders.named()?))?;
         }
         Ok(())
     }
 
     /// Refuses to withdraw a file that some sites have in its original and others in a corrected form.
-    fn check_uncorrected(&self, files: &BTreeMap<String, String>) -> Result<()> {
-        let declared = versions::current(&self.history)?;
-        let mut kept =
-            self.orders().filter(|one| one.action == RestoreAction::KeepData && one.site.is_none());
-        let is_corrected = kept.any(|order| {
-            order.files.keys().any(|path| files.contains_key(path))
-                && !declared.as_ref().is_some_and(|app| order.is_declared_by(app))
+    fn check_uncorrected(&self, order: &RestoreOrder, is_repeated: bool) -> Result<()> {
+        let declared = self.declared()?;
+        let everywhere = StoreInstance { store: order.store.clone(), site: None };
+        let is_corrected = self.restores.given_to(&everywhere).into_iter().any(|kept| {
+            kept.action == RestoreAction::KeepData
+                && kept.files.keys().any(|path| order.files.contains_key(path))
+                && !kept.is_declared_by(&declared)
         });
         ensure!(
             !is_corrected,
             "that migration was corrected with --keep-data, so the sites have different files, and nothing was changed: \
              repair the data with a new migration"
         );
+
+        let present = declared.migration_files(&order.store.name);
+        let has_some = order.files.iter().any(|file| Migration::is_among(file, present));
+        ensure!(
+            is_repeated || !has_some || order.is_declared_by(&declared),
+            "a later version has changed some migrations of version {}, and kept others, so nothing was changed: name that \
+             version; see: wattle app history {}",
+            order.version,
+            declared.name
+        );
         Ok(())
     }
 
     /// The last order to change the data of all selected sites.
     pub(super) fn last_order(&self) -> Option<&RestoreOrder> {
-        self.orders()
-            .rfind(|order| order.covers(&self.scope) && order.action != RestoreAction::KeepData)
+        self.restores
+            .given_to(&self.scope)
+            .into_iter()
+            .rfind(|order| order.action != RestoreAction::KeepData)
     }
 
     /// Orders the opposite of `last`. If that is an undo which a site has not carried out, it is confirmed instead.
     pub(super) async fn undo_order(&self, last: &RestoreOrder) -> Result<()> {
-        let is_unfinished = self.sites.iter().any(|site| {
-            let site = SiteOutcome { site: site.clone(), state: None, error: None };
-            !self.last_report(last, &site).is_some_and(|state| state.is_done())
+        let mut orders =
+            self.orders(RestoreAction::Reinstate, Subject::of_order(&self.history, last))?;
+        let is_finished = orders.addressed().all(|(order, instance)| {
+            self.last_report(order, instance).is_some_and(|state| state.is_done())
         });
-        let action = if last.action == RestoreAction::Withdraw || is_unfinished {
-            RestoreAction::Reinstate
-        } else {
-            RestoreAction::Withdraw
-        };
-        self.carry_out(self.order(action, last.version, last.files.clone())).await
+        if last.action == RestoreAction::Reinstate && is_finished {
+            orders.all.iter_mut().for_each(|(order, _)| order.action = RestoreAction::Withdraw);
+        }
+        self.carry_out(orders).await
     }
 
-    async fn carry_out(&self, mut order: RestoreOrder) -> Result<()> {
-        ensure!(!self.sites.is_empty(), "`{}` has no site yet", order.store);
-        let version = self.version_for(&order)?;
-        let mut sites = self.ask_all(&GoBack::PreviewOrder(Box::new(order.clone()))).await;
-        for site in &mut sites {
-            let Some(why) = &site.error else { continue };
-            ensure!(self.spec.per.is_some(), "nothing was changed: {why}");
-            site.state = self.last_report(&order, site);
-        }
-        if sites.iter().all(|site| site.state == Some(RestoreState::NoPoint)) {
-            bail!("nothing was changed, because {} {}", self.scope, RestoreState::NoPoint);
-        }
+    async fn carry_out(&self, mut orders: Orders) -> Result<()> {
+        ensure!(!self.instances.is_empty(), "`{}` has no site yet", self.scope.store);
+        let named = orders.named()?.clone();
+        let version = version_for(&self.history, &named)?;
+        let mut sites = self.preview(&orders).await?;
 
-        let verb = if order.action == RestoreAction::Withdraw { "withdraws" } else { "reinstates" };
+        let verb = if named.action == RestoreAction::Withdraw { "withdraws" } else { "reinstates" };
         let revert =
-            version.map(|to| format!(", and takes {} to its version {to}", order.store.app));
-        let plan = format!("This {verb} {}{}.", order.paths(), revert.unwrap_or_default());
-        if !self.approve(&plan, &sites)? {
+            version.map(|to| format!(", and takes {} to its version {to}", named.store.app));
+        let mut plan =
+            vec![format!("This {verb} {}{}.", orders.files(), revert.unwrap_or_default())];
+        plan.extend(orders.omissions.clone());
+        if sites.iter().any(|site| site.state.is_none()) {
+            plan.push("A site without a preview is restored later, or waits for a confirmation if it would lose writes.".into());
+        }
+        if !self.approve(&plan.join("\n"), &sites)? {
             return Ok(());
         }
-        order.confirmed = sites.iter().filter_map(|site| Some(site.preview()?.token)).collect();
-        // An earlier confirmation may still be on its way, and this order takes its place.
-        for site in sites.iter().filter(|site| site.state.is_none()) {
-            let earlier = self.same_order(&order, site).map(|same| same.confirmed);
-            order.confirmed.extend(earlier.unwrap_or_default());
-            order.confirmed.sort_unstable();
-            order.confirmed.dedup();
-        }
-        self.declare(&order).await?;
 
-        let reverted = self.follow(&order, version, &mut sites).await;
-        let finished = self.finish(&sites, Some(&order));
-        reverted.and(finished)
+        for (order, _) in &mut orders.all {
+            let mut tokens = BTreeSet::new();
+            for site in sites.iter().filter(|site| site.instance.store == order.store) {
+                tokens.extend(site.preview().map(|preview| preview.token));
+                // An earlier confirmation may still be on its way, or wait for another store. This order takes its place.
+                if site.error.is_some() && site.preview().is_none() {
+                    tokens.extend(
+                        self.same_order(order, &site.instance)
+                            .into_iter()
+                            .flat_map(|same| same.confirmed.clone()),
+                    );
+                }
+            }
+            order.confirmed = tokens.into_iter().collect();
+        }
+        self.declare(&orders).await?;
+
+        self.follow(&named, version, &mut sites).await
     }
 
-    /// Takes the app to `version`, and waits for the reports of the reachable `sites`.
+    /// The preview of each store at each site, or its last report. Fails if the orders could restore nothing.
+    async fn preview(&self, orders: &Orders) -> Result<Vec<SiteOutcome>> {
+        let ask = async |(order, instance): (&RestoreOrder, &StoreInstance)| {
+            let mut site =
+                self.ask(instance, None, GoBack::PreviewOrder(Box::new(order.clone()))).await;
+            if site.error.is_some() {
+                site.state = self.last_report(order, instance);
+            }
+            site
+        };
+        let sites: Vec<_> =
+            stream::iter(orders.addressed()).map(ask).buffered(CONCURRENT_SITES).collect().await;
+
+        let lacks_point = |site: &&SiteOutcome| {
+            matches!(site.state, Some(RestoreState::NoPoint | RestoreState::NotKept(_)))
+        };
+        let stuck: BTreeSet<_> =
+            sites.iter().filter(lacks_point).map(|site| &site.instance.site).collect();
+        // All sites depend on a shared store.
+        let is_futile =
+            stuck.contains(&None) || sites.iter().all(|site| stuck.contains(&site.instance.site));
+        for site in &sites {
+            match (&site.state, &site.error) {
+                (_, Some(why)) if site.instance.site.is_none() => {
+                    bail!("nothing was changed: {why}")
+                }
+                (Some(state), _) if is_futile && lacks_point(&site) => {
+                    bail!("nothing was changed, because {} {state}", site.instance)
+                }
+                _ => {}
+            }
+        }
+        Ok(sites)
+    }
+
+    /// Takes the app to `version`, and prints the reports of the `sites` on the orders with the id of `order`.
     async fn follow(
         &self,
         order: &RestoreOrder,
         version: Option<u64>,
         sites: &mut [SiteOutcome],
     ) -> Result<()> {
+        let Some(to) = version else {
+            self.await_reports(order, sites, have_settled).await?;
+            return self.finish(sites, Some(order));
+        };
+        let node = self.node();
+        let client = node.client()?;
         let waits = sites.iter().any(|site| site.error.is_none());
-        sites.iter_mut().for_each(|site| site.state = None);
-        let revert = pin!(async {
-            let Some(to) = version else { return Ok(()) };
-            let reverted =
-                revert::with_data(self.node(), &self.history, to, order.site.as_ref(), waits).await;
-            let applied = reverted.with_context(|| format!(
-                "the order is in force, but the app is not at version {to} everywhere; see: wattle status {}",
-                order.store.app
-            ))?;
-            // The update of one site would be reported as paused.
-            if self.node().json || order.site.is_some() { Ok(()) } else { print(&applied.text()) }
-        });
-        let reports = pin!(self.await_reports(order, sites));
+        let (declare, app) =
+            revert::with_data(node, &self.history, to, order.site.as_ref(), waits)?;
+        let unreverted = || {
+            format!(
+                "the app was not reverted, so no data is restored; to try again: {}",
+                repetition(&self.scope, order)
+            )
+        };
 
-        // No site holds its version back for a shared store, so its data goes first.
-        if self.spec.per.is_none() {
-            return if reports.await? { revert.await } else { Ok(()) };
+        // No site holds its version back for a shared store, so the revert is declared while that store's writers wait.
+        let is_decided = |sites: &[SiteOutcome]| {
+            matches!(shared_readiness(sites), Readiness::Blocked | Readiness::Paused)
+        };
+        self.await_reports(order, sites, is_decided).await?;
+        if shared_readiness(sites) != Readiness::Paused {
+            return self.finish(sites, Some(order)).with_context(unreverted);
         }
-        match select(revert, reports).await {
-            Either::Left((reverted, reports)) => {
-                reverted?;
-                reports.await.map(drop)
-            }
-            Either::Right((Ok(true), revert)) => revert.await,
-            // A site that waits keeps its version, so the update would not end.
-            Either::Right((reports, revert)) => {
-                timeout(DECLARE_TIME, revert).await.unwrap_or(Ok(()))?;
-                reports.map(drop)
-            }
+        let submitted = declare.submit(node, &client, &app).await.with_context(unreverted)?;
+
+        self.await_reports(order, sites, have_settled).await?;
+        // A site that waits keeps its version, so the update would not end.
+        if sites.iter().any(|site| site.error.is_none() && !site.is_done()) {
+            return self.finish(sites, Some(order));
         }
+        let applied = declare.watch(node, &client, &app, submitted).await;
+        // The update of one site would be reported as paused.
+        if let Ok(applied) = &applied
+            && !node.json
+            && order.site.is_none()
+        {
+            print(&applied.text())?;
+        }
+
+        let finished = self.finish(sites, Some(order));
+        applied.with_context(|| {
+            format!(
+                "version {to} does not run everywhere yet; see: wattle status {}",
+                order.store.app
+            )
+        })?;
+        finished
     }
 
-    /// Updates `sites` until the reachable ones have reported, and returns whether all of those are done.
-    async fn await_reports(&self, order: &RestoreOrder, sites: &mut [SiteOutcome]) -> Result<bool> {
+    /// Updates the states of `sites` until they `suffice`, or the operator's time is up.
+    async fn await_reports(
+        &self,
+        order: &RestoreOrder,
+        sites: &mut [SiteOutcome],
+        suffice: fn(&[SiteOutcome]) -> bool,
+    ) -> Result<()> {
         let client = self.node().client()?;
         let until = Instant::now() + self.args.wait;
         loop {
             let history = versions::of(&client, &order.store.app).await?;
             for site in sites.iter_mut() {
-                site.state = reported(&history, order, &self.instance(site));
+                site.state = reported(&history, order, &site.instance);
             }
-            let mut reachable = sites.iter().filter(|site| site.error.is_none());
-            if reachable.clone().all(|site| site.state.is_some()) || Instant::now() >= until {
-                return Ok(reachable.all(SiteOutcome::is_done));
+            if suffice(sites) || Instant::now() >= until {
+                return Ok(());
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn declare(&self, order: &RestoreOrder) -> Result<()> {
-        let path = format!("/v1/stores/{}/restore", order.store);
-        let asked = Asked::records([order.to_record()]);
-        self.node().client()?.declare::<RestoreOrder>(Method::POST, &path, order, &asked).await?;
+    async fn declare(&self, orders: &Orders) -> Result<()> {
+        let client = self.node().client()?;
+        for (order, _) in &orders.all {
+            let path = format!("/v1/stores/{}/restore", order.store);
+            let asked = Asked::records([order.to_record()]);
+            client.declare::<RestoreOrder>(Method::POST, &path, order, &asked).await?;
+        }
         Ok(())
     }
 
-    fn order(
-        &self,
-        action: RestoreAction,
-        version: u64,
-        files: BTreeMap<String, String>,
-    ) -> RestoreOrder {
-        RestoreOrder {
-            store: self.scope.store.clone(),
-            id: self
-                .orders()
-                .map(|one| one.id.saturating_add(1))
-                .fold(timestamp::now().0, u64::max),
-            site: self.scope.site.clone(),
-            action,
-            version,
-            files,
-            confirmed: Vec::new(),
+    /// An order for each store of `subject` that belongs to the selected sites.
+    fn orders(&self, action: RestoreAction, subject: Subject) -> Result<Orders> {
+        let declared = self.declared()?;
+        let site = &self.scope.site;
+        let id = self
+            .restores
+            .orders()
+            .map(|one| one.id.saturating_add(1))
+            .fold(timestamp::now().0, u64::max);
+        let mut orders = Orders { all: Vec::new(), omissions: Vec::new() };
+        for (name, files) in subject.files {
+            let Some(spec) = declared.providers.get(&name) else { continue };
+            let store = ComponentId::new(declared.name.clone(), name);
+            let instances = match site {
+                _ if store == self.scope.store => self.instances.clone(),
+                _ if !spec.kind.is_stateful() => {
+                    orders
+                        .omissions
+                        .push(format!("`{store}` stays as it is, because it is not embedded."));
+                    continue;
+                }
+                Some(_) if spec.per != self.spec.per => {
+                    orders
+                        .omissions
+                        .push(format!("`{store}` stays as it is, because other sites use it too."));
+                    continue;
+                }
+                Some(_) => vec![StoreInstance { store: store.clone(), site: site.clone() }],
+                None if spec.per.is_some() && (!self.args.all_sites || self.nodes.partial) => {
+                    bail!(
+                        "`{store}` was migrated too, at each site, so nothing was changed: run the command with --all-sites, at a \
+                     central site such as the office"
+                    )
+                }
+                None => instances_of(&store, spec, &self.nodes),
+            };
+
+            let deletions = self.history.store_deletions.iter().filter(|one| one.store == store);
+            let order = RestoreOrder {
+                incarnation: deletions.map(|one| one.next).max().unwrap_or_default(),
+                store,
+                id,
+                together: BTreeSet::new(),
+                site: site.clone(),
+                action,
+                version: subject.version,
+                added: subject.added.clone(),
+                files,
+                confirmed: Vec::new(),
+            };
+            orders.all.push((order, instances));
         }
+
+        let together: BTreeSet<_> =
+            orders.all.iter().map(|(order, _)| order.store.name.clone()).collect();
+        orders.all.iter_mut().for_each(|(order, _)| order.together.clone_from(&together));
+        orders.all.sort_by_key(|(order, _)| order.store != self.scope.store);
+        Ok(orders)
     }
 
-    /// The store's orders, oldest first.
-    fn orders(&self) -> impl DoubleEndedIterator<Item = &RestoreOrder> {
-        self.history.restore_orders.iter().filter(|order| order.store == self.scope.store)
+    /// The report of `instance` on its standing order, if that asks for the same as `order`.
+    fn last_report(&self, order: &RestoreOrder, instance: &StoreInstance) -> Option<RestoreState> {
+        reported(&self.history, self.same_order(order, instance)?, instance)
     }
 
-    /// The report of `site` on its standing order, if that asks for the same as `order`.
-    fn last_report(&self, order: &RestoreOrder, site: &SiteOutcome) -> Option<RestoreState> {
-        reported(&self.history, &self.same_order(order, site)?, &self.instance(site))
+    fn same_order(&self, order: &RestoreOrder, instance: &StoreInstance) -> Option<&RestoreOrder> {
+        let mut standing = self.restores.standing(instance).into_iter();
+        standing.find(|one| one.has_subject_of(order) && one.action == order.action)
     }
 
-    fn same_order(&self, order: &RestoreOrder, site: &SiteOutcome) -> Option<RestoreOrder> {
-        let instance = self.instance(site);
-        let orders = Restores::of_orders(&self.history.restore_orders);
-        let mut standing = orders.standing(&instance).into_iter();
-        standing.find(|one| one.files == order.files && one.action == order.action).cloned()
-    }
-
-    /// The migrations that `version` has, and the working version before it has not.
-    fn added_by(&self, version: u64) -> Result<BTreeMap<String, String>> {
-        let store = &self.scope.store;
-        let see = format!("see: wattle app history {}", store.app);
-        let files = |app: &App| {
-            let spec = app.providers.get(&store.name)?;
-            Some(spec.migrations.as_ref().map(|all| all.files.clone()).unwrap_or_default())
-        };
-        let Some((_, app)) = self.newest(|info, _| info.number == version)? else {
-            bail!("`{}` has no version {version}, or no longer keeps it; {see}", store.app);
-        };
-        let before = self.newest(|info, _| info.number < version && has_worked(info))?;
-        let before = before.and_then(|(_, app)| files(&app));
-        ensure!(
-            before.is_some() || self.args.keep_data,
-            "no version before {version} that has `{store}` is kept, so there is none to go back to; {see}"
-        );
-
-        let mut added = files(&app).unwrap_or_default();
-        added.retain(|path, checksum| {
-            let mut earlier = before.iter().flatten();
-            !earlier.any(|(old, same)| {
-                same == checksum && Migration::place(old) == Migration::place(path)
-            })
-        });
-        ensure!(!added.is_empty(), "version {version} has added no migration to `{store}`; {see}");
-        Ok(added)
-    }
-
-    /// The version that fits the data after `order`, unless the selected sites get one already.
-    fn version_for(&self, order: &RestoreOrder) -> Result<Option<u64>> {
-        let is_withdrawn = order.action == RestoreAction::Withdraw;
-        let target = self.newest(|info, app| {
-            fits(order, app) && (!is_withdrawn || (info.number < order.version && has_worked(info)))
-        })?;
-        if let Some(declared) = versions::current(&self.history)?.filter(|app| fits(order, app)) {
-            // The same command may have reverted another site alone.
-            let is_confined =
-                declared.update.as_ref().is_some_and(|update| !update.only.is_empty());
-            let again = target.filter(|(_, app)| is_confined && is_same_version(app, &declared));
-            return Ok(again.map(|(number, _)| number));
-        }
-        let (number, _) = target.with_context(|| {
-            format!(
-                "no version that fits the restored data is kept; see: wattle app history {}",
-                order.store.app
-            )
-        })?;
-        Ok(Some(number))
-    }
-
-    /// The newest kept version that `is_wanted`, with its number.
-    fn newest(&self, is_wanted: impl Fn(&VersionInfo, &App) -> bool) -> Result<Option<(u64, App)>> {
-        for info in &self.history.versions {
-            if let Some(app) = versions::app_of(info)?.filter(|app| is_wanted(info, app)) {
-                return Ok(Some((info.number, app)));
-            }
-        }
-        Ok(None)
+    fn declared(&self) -> Result<App> {
+        versions::current(&self.history)?.context("the app is not declared")
     }
 }
 
-fn has_worked(version: &VersionInfo) -> bool {
-    version.health != Some(VersionHealth::Failed)
+fn shared_readiness(sites: &[SiteOutcome]) -> Readiness {
+    let shared = sites.iter().filter(|site| site.instance.site.is_none());
+    Readiness::of(shared.map(|site| site.state.as_ref()))
+}
+
+/// Whether each store is done or can't go on: it, or another one of its site, is unreachable or needs an operator.
+fn have_settled(sites: &[SiteOutcome]) -> bool {
+    let is_stuck = |site: &&SiteOutcome| {
+        site.error.is_some() || site.state.as_ref().is_some_and(RestoreState::is_blocked)
+    };
+    let stuck: BTreeSet<_> =
+        sites.iter().filter(is_stuck).map(|site| &site.instance.site).collect();
+    let mut reachable = sites.iter().filter(|site| site.error.is_none());
+    reachable
+        .all(|site| site.is_done() || (site.state.is_some() && stuck.contains(&site.instance.site)))
 }

@@ -1,32 +1,45 @@
-//! The preview and the outcome of going back, and the unfinished orders in `wattle status`.
+//! The preview and the outcome of a restore.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::json;
-use wattle_contracts::id::Labels;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{
     ProviderSpec, RestoreAction, RestoreOrder, RestorePreview, RestoreState, StoreInstance,
     StoreSite,
 };
-use wattle_mesh_core::restores::{Restores, fits};
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{HistoryReply, NodesReply};
 
 use super::GoingBack;
 use crate::deploy::{confirm, is_interactive};
 use crate::output::{print, print_json, print_outcome, rfc3339, shown};
-use crate::versions;
 
-/// The last that is known about one site.
+/// The last that is known about one store at one site.
 #[derive(Serialize)]
 pub(super) struct SiteOutcome {
-    pub(super) site: Option<StoreSite>,
+    #[serde(flatten)]
+    pub(super) instance: StoreInstance,
     pub(super) state: Option<RestoreState>,
     /// The reason why it has not responded. A state is then that of its last report.
     pub(super) error: Option<String>,
+    /// The replica of an each-side store that has responded.
+    #[serde(skip)]
+    pub(super) replica: Option<NodeId>,
 }
 
 impl SiteOutcome {
+    pub(super) fn failed(instance: &StoreInstance, error: &anyhow::Error) -> Self {
+        Self {
+            instance: instance.clone(),
+            state: None,
+            error: Some(format!("{error:#}")),
+            replica: None,
+        }
+    }
+
     pub(super) fn preview(&self) -> Option<&RestorePreview> {
         match &self.state {
             Some(RestoreState::Unconfirmed(preview)) => Some(preview),
@@ -38,55 +51,44 @@ impl SiteOutcome {
         self.state.as_ref().is_some_and(RestoreState::is_done)
     }
 
-    fn preview_lines(&self, title: &str) -> Vec<String> {
+    fn preview_lines(&self) -> Vec<String> {
+        let instance = &self.instance;
         if let (None, Some(why)) = (&self.state, &self.error) {
-            return vec![format!(
-                "{title}: no preview, so only an earlier confirmation of its writes counts ({why})"
-            )];
+            return vec![format!("{instance}: no preview: {why}")];
         }
-        let Some(preview) = self.preview() else { return vec![self.line(title, None)] };
-        let source = if self.error.is_some() { ", by its last report" } else { "" };
-        let what = match (preview.discards.is_empty(), preview.has_writes) {
-            (true, _) => "no row, key or object differs",
-            (false, true) => {
-                "this discards these changes, which include writes of apps or operators:"
-            }
-            (false, false) => "this discards these changes, after which nothing was written:",
+        let Some(preview) = self.preview() else { return vec![self.line(None)] };
+
+        let source = if self.error.is_some() { " (as last reported)" } else { "" };
+        let effect = match (preview.discards.is_empty(), preview.has_writes) {
+            (true, _) => "Nothing has changed since then.",
+            (false, true) => "These later changes will be lost:",
+            (false, false) => "The app has written nothing since. Only this is undone:",
         };
-        let head = format!("{title}{source}: back to {}; {what}", rfc3339(preview.taken_at.0));
+        let time = rfc3339(preview.taken_at.0);
+        let head = format!("{instance}{source} will be restored to {time}. {effect}");
         [head].into_iter().chain(preview.discards.iter().map(|line| format!("  {line}"))).collect()
     }
 
     /// Its state, with the next step for `order`.
-    fn line(&self, title: &str, order: Option<&RestoreOrder>) -> String {
-        let Some(order) = order.filter(|_| !self.is_done()) else {
-            let state = self.state.as_ref().map(ToString::to_string);
-            return format!("{title}: {}", state.or(self.error.clone()).unwrap_or_default());
-        };
-
-        let site = self.site.as_ref().map(|site| format!(" --site {site}")).unwrap_or_default();
-        let command = format!("wattle store restore {}{site}", order.store);
-        let before = format!("{command} --before-version {}", order.version);
-        let again = match order.action {
-            RestoreAction::Reinstate => format!("{command} --undo"),
-            RestoreAction::Withdraw | RestoreAction::KeepData => before.clone(),
-        };
-        match &self.state {
-            None => format!(
-                "{title}: has not reported yet; it goes back when the order arrives, unless it has newer writes"
-            ),
-            Some(state @ RestoreState::NoPoint) => {
-                format!("{title}: {state}; to go on with its data: {before} --keep-data")
-            }
-            Some(state) => format!("{title}: {state}; to review and confirm: {again}"),
+    fn line(&self, order: Option<&RestoreOrder>) -> String {
+        if let Some(order) = order.filter(|_| !self.is_done()) {
+            return advice(&self.instance, self.state.as_ref(), order);
         }
+        let state = match &self.state {
+            Some(RestoreState::Unconfirmed(_)) => Some(
+                "not restored, because it has newer writes than the preview: repeat the command"
+                    .into(),
+            ),
+            state => state.as_ref().map(ToString::to_string),
+        };
+        format!("{}: {}", self.instance, state.or(self.error.clone()).unwrap_or_default())
     }
 }
 
 impl GoingBack {
     /// Shows the previews of `sites` below the `plan`, and returns whether to go on.
     pub(super) fn approve(&self, plan: &str, sites: &[SiteOutcome]) -> Result<bool> {
-        let previews = sites.iter().flat_map(|site| site.preview_lines(&self.title(site)));
+        let previews = sites.iter().flat_map(SiteOutcome::preview_lines);
         let lines = plan.lines().map(str::to_owned).chain(previews);
         let text: String = lines.map(|line| shown(&line) + "\n").collect();
         if !self.node().json {
@@ -104,36 +106,35 @@ impl GoingBack {
         Ok(!self.args.dry_run)
     }
 
-    /// Prints the outcome, and fails unless all `sites` have gone back.
+    /// Prints the outcome, and fails unless all `sites` are restored.
     pub(super) fn finish(&self, sites: &[SiteOutcome], order: Option<&RestoreOrder>) -> Result<()> {
         let store = &self.scope.store;
-        let lines = sites.iter().map(|site| shown(&site.line(&self.title(site), order)) + "\n");
-        let open = sites.iter().filter(|site| !site.is_done()).count();
+        let lines = sites.iter().map(|site| shown(&site.line(order)) + "\n");
+        let count = |only_open: bool| {
+            let counted = sites.iter().filter(|site| !only_open || !site.is_done());
+            counted.map(|site| &site.instance.site).collect::<BTreeSet<_>>().len()
+        };
+        let open = count(true);
         let outcome = json!({ "store": store, "done": open == 0, "sites": sites });
-        print_outcome(self.node().json, &outcome, &lines.collect::<String>())?;
+        // The error of a single site is that of the command.
+        let is_refused = order.is_none() && matches!(sites, [SiteOutcome { error: Some(_), .. }]);
+        let text: String = lines.filter(|_| !is_refused).collect();
+        print_outcome(self.node().json, &outcome, &text)?;
 
         let place = match sites {
-            [SiteOutcome { error: Some(why), .. }] if order.is_none() => {
+            [SiteOutcome { error: Some(why), .. }] if is_refused => {
                 format!(": {}", shown(why))
             }
-            [_] => String::new(),
-            _ => format!(" at {open} of {} sites", sites.len()),
+            _ if count(false) == 1 => String::new(),
+            _ => format!(" at {open} of {} sites", count(false)),
         };
         let advice = match order {
             Some(_) => format!("; the order stays in force; see: wattle status {}", store.app),
             None if sites.len() > 1 => "; repeat the command for each of them, with --site".into(),
             None => String::new(),
         };
-        ensure!(open == 0, "`{store}` has not gone back{place}{advice}");
+        ensure!(open == 0, "`{store}` is not restored{place}{advice}");
         Ok(())
-    }
-
-    pub(super) fn instance(&self, site: &SiteOutcome) -> StoreInstance {
-        StoreInstance { store: self.scope.store.clone(), site: site.site.clone() }
-    }
-
-    fn title(&self, site: &SiteOutcome) -> String {
-        self.instance(site).to_string()
     }
 }
 
@@ -144,67 +145,68 @@ pub(super) fn reported(
     instance: &StoreInstance,
 ) -> Option<RestoreState> {
     let report = history.restore_reports.iter().find(|report| report.instance == *instance)?;
-    report.states.get(&order.id).filter(|state| **state != RestoreState::NoStore).cloned()
+    report.states.get(&order.id).cloned()
 }
 
-/// A line for each order of an app that a site has not carried out, of all or `only` of one.
-pub(crate) fn unfinished(
-    history: &HistoryReply,
-    nodes: &NodesReply,
-    only: Option<&StoreSite>,
-) -> Vec<String> {
-    let Ok(Some(app)) = versions::current(history) else { return Vec::new() };
-    let orders = Restores::of_orders(&history.restore_orders);
-    let mut lines = Vec::new();
-    for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_stateful()) {
-        let Some(any) = orders.orders().find(|order| order.store.name == *name) else { continue };
-        let newest =
-            orders.orders().rfind(|order| order.store == any.store && order.site.is_none());
-        if let Some(order) = newest.filter(|_| orders.check_declare(&any.store, &app).is_err()) {
-            let RestoreOrder { store, version, .. } = order;
-            lines.push(format!(
-                "the app still has a withdrawn migration; to revert it: wattle store restore {store} --all-sites --before-version {version}"
-            ));
+/// The `state` of an `order` that `instance` has not carried out, with the next step.
+pub(super) fn advice(
+    instance: &StoreInstance,
+    state: Option<&RestoreState>,
+    order: &RestoreOrder,
+) -> String {
+    match state {
+        None => format!(
+            "{instance}: has not reported yet, and keeps its version. It is restored once the command reaches the node that \
+             serves it, unless it has newer writes"
+        ),
+        Some(state @ (RestoreState::NoPoint | RestoreState::NotKept(_))) => {
+            format!(
+                "{instance}: {state}; to go on with its data: {} --keep-data",
+                withdrawal(instance, order.version)
+            )
         }
-        for site in sites_of(spec, nodes) {
-            if only.zip(site.as_ref()).is_some_and(|(only, site)| only != site) {
-                continue;
-            }
-            let instance = StoreInstance { store: any.store.clone(), site: site.clone() };
-            for order in orders.open(&instance) {
-                let state = reported(history, order, &instance);
-                let outcome = SiteOutcome { site: site.clone(), state, error: None };
-                if outcome.state.is_none() && !fits(order, &app) {
-                    lines.push(format!("{instance}: can't go back, because the app's version does not fit; repeat the restore"));
-                } else if !outcome.is_done() {
-                    lines.push(outcome.line(&instance.to_string(), Some(order)));
-                }
-            }
+        Some(state) if state.is_blocked() => {
+            format!("{instance}: {state}; to review and confirm: {}", repetition(instance, order))
         }
+        Some(state) => format!("{instance}: {state}"),
     }
-    lines
 }
 
-/// The reason why the site of a node with `labels` does not carry out an order, if it has reported one.
-pub(crate) fn obstacle(history: &HistoryReply, labels: &Labels) -> Option<String> {
-    let orders = Restores::of_orders(&history.restore_orders);
-    let instances = history.restore_reports.iter().map(|report| &report.instance);
-    instances.filter(|instance| instance.is_used_by(labels)).find_map(|instance| {
-        orders.open(instance).into_iter().find_map(|order| {
-            let state = reported(history, order, instance).filter(|state| !state.is_done())?;
-            let site = SiteOutcome { site: instance.site.clone(), state: Some(state), error: None };
-            Some(site.line(&instance.to_string(), Some(order)))
-        })
-    })
+/// The command that gives `order` to `instance` again; without a site, to all sites.
+pub(super) fn repetition(instance: &StoreInstance, order: &RestoreOrder) -> String {
+    match order.action {
+        RestoreAction::Reinstate => format!("{} --undo", command(instance)),
+        RestoreAction::Withdraw | RestoreAction::KeepData => withdrawal(instance, order.version),
+    }
 }
 
-/// The open sites at which `nodes` have the store `spec`; one entry if it has no sites.
-pub(super) fn sites_of(spec: &ProviderSpec, nodes: &NodesReply) -> Vec<Option<StoreSite>> {
-    let Some(label) = &spec.per else { return vec![None] };
+/// The command that undoes `version` there.
+pub(super) fn withdrawal(instance: &StoreInstance, version: u64) -> String {
+    format!("{} --before-version {version}", command(instance))
+}
+
+/// The flag that selects the site of `instance`, after a space; empty if it has none.
+pub(super) fn site_flag(instance: &StoreInstance) -> String {
+    instance.site.as_ref().map(|site| format!(" --site {site}")).unwrap_or_default()
+}
+
+/// The instances that `nodes` have of `store` at the open sites; one if it has no sites.
+pub(super) fn instances_of(
+    store: &ComponentId,
+    spec: &ProviderSpec,
+    nodes: &NodesReply,
+) -> Vec<StoreInstance> {
+    let at = |site| StoreInstance { store: store.clone(), site };
+    let Some(label) = &spec.per else { return vec![at(None)] };
     let open = nodes.nodes.iter().filter(|node| !nodes.closed_sites.contains(&node.cell));
     let sites = nodes_by_site(label, &spec.on, open.map(|node| ((), &node.labels)));
     sites
         .into_keys()
-        .map(|value| Some(StoreSite { label: label.clone(), value: value.into() }))
+        .map(|value| at(Some(StoreSite { label: label.clone(), value: value.into() })))
         .collect()
+}
+
+fn command(instance: &StoreInstance) -> String {
+    let scope = if instance.site.is_some() { site_flag(instance) } else { " --all-sites".into() };
+    format!("wattle store restore {}{scope}", instance.store)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey, VersionHealth};
 use wattle_mesh_core::app_versions::VersionHistory;
-use wattle_mesh_core::restores::Restores;
 use wattle_node_api::{Change, HistoryReply, VersionInfo};
+use wattle_node_base::restores;
 use wattle_node_base::state::NodeState;
 
 use crate::apps::signer;
@@ -44,9 +44,9 @@ pub(super) async fn history(
         };
         all.map(info).collect()
     };
-    let restores = Restores::of(records.iter());
+    let restores = mesh.map(restores::read).unwrap_or_default();
     let is_asked = |store: &ComponentId| matches!(key, RecordKey::App(app) if *app == store.app);
-    let reported: BTreeSet<_> = restores.reported().filter(|one| is_asked(&one.store)).collect();
+    let reported = restores.reported().filter(|one| is_asked(&one.store));
     HistoryReply {
         key: key.to_string(),
         current: records.get(key).map(change),
@@ -59,7 +59,8 @@ pub(super) async fn history(
             _ => BTreeSet::new(),
         },
         restore_orders: restores.orders().filter(|one| is_asked(&one.store)).cloned().collect(),
-        restore_reports: reported.into_iter().map(|one| restores.report(one)).collect(),
+        restore_reports: reported.map(|one| restores.report(one)).collect(),
+        store_deletions: restores.deletions().all().filter(|one| is_asked(&one.store)).collect(),
     }
 }
 

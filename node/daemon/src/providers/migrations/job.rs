@@ -13,6 +13,7 @@ use wattle_contracts::record::{Backend, Migrations, StoreInstance, Version};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::migrations::{Schema, retry_delay};
 use wattle_mesh_core::restores::Restores;
+use wattle_node_base::restores;
 use wattle_node_providers::sql::{Databases, Migrator, open_databases};
 
 use crate::artifacts::ProviderFileError;
@@ -230,7 +231,9 @@ impl JobTask {
     }
 
     fn check_not_withdrawn(&self, instance: &StoreInstance) -> Result<(), SqlError> {
-        let checked = self.restores().check_run(instance, &self.migrations.files);
+        let Some(mesh) = self.host.state.mesh() else { return Ok(()) };
+        let declared = restores::newest_version(mesh, &self.provider.app);
+        let checked = restores::read(mesh).check_run(instance, &self.migrations.files, &declared);
         checked.map_err(|why| SqlError::new(SqlErrorKind::Refused, why.to_string()))
     }
 

@@ -11,7 +11,7 @@ use rusqlite::{Connection, Params, Row};
 use wattle_contracts::id::Digest;
 
 use super::copy;
-use crate::sql::exported::{Changes, DatabaseSummary};
+use crate::sql::exported::{Changes, DatabaseSummary, Differences};
 use crate::sql::quoted;
 
 /// The app's part of the schema.
@@ -59,7 +59,7 @@ pub(crate) fn summary(file: &Path, known: Option<Digest>) -> Result<DatabaseSumm
 }
 
 /// Describes the changes from the exported file `old` to `new`. A missing one counts as empty.
-pub(crate) fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Vec<String>> {
+pub(crate) fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Differences> {
     let empty = Path::new(":memory:");
     let connection = copy::open(new.unwrap_or(empty))?;
     connection.execute("ATTACH ?1 AS old", [old.unwrap_or(empty).to_string_lossy()])?;
@@ -67,6 +67,7 @@ pub(crate) fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Vec<
     let after = names(&connection, TABLES, ["main", "virtual"])?;
 
     let mut lines = Vec::new();
+    let mut resends = false;
     for table in before.union(&after) {
         let outbox = OUTBOXES.iter().find(|(name, _)| name == table);
         if outbox.is_none() && !is_of_app(table) {
@@ -85,11 +86,14 @@ pub(crate) fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Vec<
 
         match (found, outbox) {
             (Ok((changes, _)), Some(_)) if changes == Changes::default() => {}
-            (Ok((Changes { added, changed, deleted }, _)), Some((_, name))) => lines.push(format!(
-                "{name}: {} will be dropped, and {} revived",
-                added + changed,
-                deleted + changed
-            )),
+            (Ok((Changes { added, changed, deleted }, _)), Some((_, name))) => {
+                resends |= deleted + changed > 0;
+                lines.push(format!(
+                    "{name}: {} will not be sent, and {} will be sent again",
+                    added + changed,
+                    deleted + changed
+                ));
+            }
             (Ok((changes, mut notes)), None) => {
                 notes.extend(changes.describe("row"));
                 if !notes.is_empty() {
@@ -105,11 +109,11 @@ pub(crate) fn differences(old: Option<&Path>, new: Option<&Path>) -> Result<Vec<
 
     let old_schema = SCHEMA.replace("main.", "old.");
     let others = format!(
-        "SELECT type || ' ' || name || ': its definition' FROM ({SCHEMA} UNION ALL {old_schema}) \
+        "SELECT type || ' ' || name || ': definition changed' FROM ({SCHEMA} UNION ALL {old_schema}) \
          WHERE type != 'table' GROUP BY type, name, sql HAVING count(*) = 1"
     );
     lines.extend(names(&connection, &others, [])?);
-    Ok(lines)
+    Ok(Differences { lines, resends })
 }
 
 /// The changes of the rows and of the columns of a table that both databases have.

@@ -1,4 +1,4 @@
-//! Copies a database to a file and back through one of its own connections, so that a replica's log sees a restore as
+//! Copies a file into a database through one of its own connections, so that a replica's log sees a restore as
 //! one transaction. Everything here blocks.
 
 mod own_tables;
@@ -17,17 +17,6 @@ use super::connection::Guarded;
 use super::copy::{self, PAGES_PER_STEP};
 use super::statement::explain;
 use crate::sql::{APP_TABLES, FileImport, RowCounts, quoted};
-
-/// Writes a snapshot to the new file `to`.
-pub(super) fn export(connection: &Guarded, to: &Path) -> Result<(), SqlError> {
-    // The first read fixes the snapshot. Returning the connection ends the transaction.
-    connection
-        .run("BEGIN")
-        .and_then(|()| connection.number("PRAGMA schema_version"))
-        .map_err(explain)?;
-    copy::copy(connection.of_component(), to, &mut || Ok(()))
-        .map_err(|error| SqlError::new(SqlErrorKind::Other, format!("{error:#}")))
-}
 
 /// Replaces the database of `provider` with the file `from`.
 pub(super) fn import(

@@ -1,6 +1,7 @@
 //! Reads a store into a backup: an embedded one from a snapshot, and an external one key by key.
 
 use std::fs::{self, File};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use futures::{StreamExt as _, stream};
@@ -37,12 +38,16 @@ async fn keys(store: &ServedStore, mut out: Writer) -> Result<u64> {
     Ok(count)
 }
 
-async fn databases(snapshot: DatabasesSnapshot, uploads: &Uploads, mut out: Writer) -> Result<u64> {
+async fn databases(snapshot: DatabasesSnapshot, uploads: &Uploads, out: Writer) -> Result<u64> {
     // All are copied before the first is sent, since their logs grow for as long as the snapshot is open.
     let scratch = uploads.scratch()?;
     let folder = scratch.path().to_owned();
     let files = spawn_blocking(move || snapshot.write_to(&folder)).await??;
+    database_files(files, out).await
+}
 
+/// Writes a record for each database, and deletes its file.
+pub(super) async fn database_files(files: Vec<(String, PathBuf)>, mut out: Writer) -> Result<u64> {
     let count = files.len() as u64;
     for (name, file) in files {
         let copy = Section::of(File::open(&file)?)?;

@@ -74,7 +74,7 @@ impl DataAccess {
             return self.import_database(store, &*all, &database, import).await.map(|()| None);
         }
         let RowCounts { added, changed, deleted, unchanged } =
-            all.import_file(&database, import).await.map_err(with_effect)?;
+            self.import_file(&*all, &database, import).await.map_err(with_effect)?;
         self.providers.forget_failed_migrations(&store.id);
         self.providers.reread_outbox(&store.id);
         Ok(Some(DataLine::Imported(ImportedRows { added, changed, deleted, unchanged })))
@@ -87,7 +87,7 @@ impl DataAccess {
         database: &str,
         import: FileImport,
     ) -> Result<()> {
-        let imported = all.import_file(database, import).await;
+        let imported = self.import_file(all, database, import).await;
         self.providers.forget_schema(&store.id);
         imported.map_err(with_effect)?;
 
@@ -97,6 +97,21 @@ impl DataAccess {
             recorded.context("the data is imported, but that could not be recorded")?;
         }
         self.await_migrations(&store.id).await
+    }
+
+    /// Executes `import`, after a restore point if it replaces data.
+    async fn import_file(
+        &self,
+        all: &dyn Databases,
+        database: &str,
+        import: FileImport,
+    ) -> Result<RowCounts, SqlError> {
+        let replaced = import.replace.then(|| import.provider.clone());
+        let work = all.import_file(database, import);
+        match replaced {
+            Some(store) => self.undoably(&store, None, work).await,
+            None => work.await,
+        }
     }
 
     /// Waits for the migrations that an imported database lacks.

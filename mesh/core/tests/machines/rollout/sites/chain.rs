@@ -5,6 +5,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{AppVersion, PilotVerdicts};
 use wattle_mesh_core::offline::OfflineSites;
+use wattle_mesh_core::restores::Restores;
 use wattle_mesh_core::sites::SiteSupply;
 
 use super::*;
@@ -217,6 +218,15 @@ impl Chain {
             node.history.insert(about.clone(), Arc::clone(&record));
             node.seen.clear();
         }
+    }
+
+    /// Gives all running nodes these orders and reports, and lets `seconds` pass.
+    pub(super) fn restore(&mut self, restores: &Restores, seconds: u64) {
+        for node in &mut self.nodes {
+            node.rollouts.iter_mut().for_each(|one| one.handle_restores(restores.clone()));
+            node.seen.clear();
+        }
+        self.run(seconds);
     }
 
     /// Removes a record from all nodes, as the revocation of its signer does.

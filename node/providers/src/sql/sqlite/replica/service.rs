@@ -125,10 +125,6 @@ impl Databases for LeaderDatabases {
         })
     }
 
-    fn export<'a>(&'a self, database: &'a str, to: PathBuf) -> BoxFuture<'a, Result<(), SqlError>> {
-        Box::pin(self.alone(self.local.export(database, to)))
-    }
-
     fn import<'a>(
         &'a self,
         database: &'a str,

@@ -1,20 +1,21 @@
 //! The restore points on this node's disk. Each is a folder with a backup and its description, which appears as a whole.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::record::{Migrations, StoreInstance};
 use wattle_contracts::store_identity::{Incarnation, StoreId};
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::restores::{PointCause, RestorePoint};
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
@@ -22,8 +23,8 @@ use wattle_node_providers::sql::Databases;
 use wattle_node_storage::state::{ProviderFiles, Reserve};
 
 use super::snapshot::{Snapshot, digest_of};
+use super::{applied_migrations, shortened};
 use crate::data_access::store_backup::format::{Data, Section};
-use crate::data_access::store_backup::names_of;
 
 /// The files of a point. `wattle store restore` reads the first.
 const BACKUP: &str = "backup";
@@ -37,9 +38,12 @@ pub struct RestorePoints {
     reserve: Reserve,
     stores: ProviderFiles,
     all: watch::Sender<Vec<RestorePoint>>,
+    /// The number of times that the databases of any store were replaced.
+    replacements: watch::Sender<u64>,
 }
 
 /// The change that follows a new point. Its fields are those of a [`RestorePoint`].
+#[derive(Clone)]
 pub(super) struct Change {
     pub(super) instance: StoreInstance,
     pub(super) incarnation: Incarnation,
@@ -47,6 +51,8 @@ pub(super) struct Change {
     pub(super) files: BTreeMap<String, String>,
     pub(super) files_after: BTreeMap<String, String>,
     pub(super) data_after: Option<Digest>,
+    pub(super) unfinished: Option<Digest>,
+    pub(super) failure: Option<String>,
 }
 
 impl Change {
@@ -62,6 +68,8 @@ impl Change {
             files: BTreeMap::new(),
             files_after: BTreeMap::new(),
             data_after: None,
+            unfinished: None,
+            failure: None,
         }
     }
 }
@@ -85,11 +93,17 @@ impl RestorePoints {
                 Err(error) => tracing::warn!(?path, %error, "can't read a restore point"),
             }
         }
-        Self { folder, reserve: Reserve::of(root), stores, all: watch::Sender::new(all) }
+        Self {
+            folder,
+            reserve: Reserve::of(root),
+            stores,
+            all: watch::Sender::new(all),
+            replacements: watch::Sender::new(0),
+        }
     }
 
     /// Keeps the committed state of `databases`. The `migrated` ones have an open transaction that has brought them to
-    /// `migrations`, and will have these fingerprints.
+    /// `migrations`, and will have these fingerprints. An error is kept in place of the point.
     pub fn before_migration<'a>(
         &'a self,
         (instance, incarnation): (&'a StoreInstance, Incarnation),
@@ -98,28 +112,44 @@ impl RestorePoints {
         migrated: Vec<(String, Digest)>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let migrated = BTreeMap::from_iter(migrated);
-            let mut names = BTreeSet::from_iter(names_of(databases)?);
-            names.extend(migrated.keys().cloned());
-            let folder = self.scratch_for(&instance.store).await?;
-            let snapshot = Snapshot::export(databases, &names, &migrated, folder).await?;
-
-            let mut files_after = migrations.files.clone();
-            files_after.extend(snapshot.migrations.clone());
-            let change = Change {
-                files: snapshot.migrations.clone(),
-                files_after,
-                data_after: Some(snapshot.fingerprint),
+            let change = |files: BTreeMap<String, String>| Change {
+                files_after: migrations.files.clone().into_iter().chain(files.clone()).collect(),
+                files,
                 ..Change::new(instance, incarnation, PointCause::Migration)
             };
-            self.keep_snapshot(change, snapshot).await
+            let keep = async {
+                let folder = self.scratch_for(&instance.store).await?;
+                let snapshot =
+                    Snapshot::take(databases, migrated.into_iter().collect(), folder).await?;
+                let change = Change {
+                    data_after: Some(snapshot.fingerprint),
+                    ..change(snapshot.migrations.clone())
+                };
+                self.keep_snapshot(change, snapshot).await
+            };
+
+            let kept = keep.await;
+            if let Err(error) = &kept {
+                let applied = applied_migrations(databases).await.unwrap_or_default();
+                self.keep_failure(change(applied), error).await;
+            }
+            kept.map(drop)
         })
+    }
+
+    /// Notes that the databases of a store were replaced, and so may have other migrations.
+    pub fn note_replacement(&self) {
+        self.replacements.send_modify(|count| *count += 1);
+    }
+
+    pub(super) fn watch_replacements(&self) -> watch::Receiver<u64> {
+        self.replacements.subscribe()
     }
 
     /// Deletes the points that `is_doomed` selects.
     pub(crate) fn remove_if(&self, is_doomed: impl Fn(&RestorePoint) -> bool) {
         for point in self.all().into_iter().filter(is_doomed) {
-            self.all.send_modify(|all| all.retain(|other| *other != point));
+            self.all.send_modify(|all| all.retain(|other| !other.is_same(&point)));
             if let Err(error) = fs::remove_dir_all(self.folder_of(&point)) {
                 tracing::warn!(store = %point.instance, %error, "can't delete a restore point");
             }
@@ -148,22 +178,72 @@ impl RestorePoints {
         read.await.with_context(|| format!("the restore point {} is damaged", path.display()))
     }
 
-    pub(super) async fn keep_snapshot(&self, change: Change, snapshot: Snapshot) -> Result<()> {
+    pub(super) async fn keep_snapshot(
+        &self,
+        change: Change,
+        snapshot: Snapshot,
+    ) -> Result<RestorePoint> {
         let backup = snapshot.into_bytes(&change);
-        self.keep(change, backup).await.map(drop)
+        self.keep(change, backup).await
     }
 
     /// Keeps `backup` as a new point.
     pub(super) async fn keep(&self, change: Change, backup: Data) -> Result<RestorePoint> {
-        let Change { instance, incarnation, cause, files, files_after, data_after } = change;
         let taken_at = timestamp::now();
-        let draft = self.scratch(0)?;
+        let draft = self.draft()?;
         let backup = self.spool(&draft, backup).await?;
         let size = backup.size();
-        let digest = digest_of(backup).await?;
+        let point = self.describe(change, taken_at, digest_of(backup).await?, size);
+        self.add(draft, point.clone()).await?;
+        Ok(point)
+    }
 
+    /// Keeps the `error` for which `change` has no backup. If the disk refuses even that, it lasts until a restart.
+    pub(super) async fn keep_failure(&self, change: Change, error: &anyhow::Error) -> RestorePoint {
+        let change = Change { failure: Some(shortened(error)), ..change };
+        self.keep(change.clone(), stream::empty().boxed()).await.unwrap_or_else(|_| {
+            let point = self.describe(change, timestamp::now(), Digest::of(&[]), 0);
+            self.all.send_modify(|all| all.push(point.clone()));
+            point
+        })
+    }
+
+    /// Notes that the change after `point` is complete.
+    pub(super) async fn finish(&self, point: &RestorePoint) {
+        if point.unfinished.is_none() {
+            return;
+        }
+        let finished = RestorePoint { unfinished: None, ..point.clone() };
+        self.all.send_modify(|all| {
+            all.iter_mut().filter(|one| one.is_same(point)).for_each(|one| one.unfinished = None)
+        });
+
+        let file = self.folder_of(point).join(ABOUT);
+        let save = move || anyhow::Ok(replace_file(&file, &serde_json::to_vec(&finished)?)?);
+        if let Ok(Err(error)) = spawn_blocking(save).await {
+            tracing::warn!(store = %point.instance, %error, "can't note the end of a restore");
+        }
+    }
+
+    fn describe(
+        &self,
+        change: Change,
+        taken_at: UnixMillis,
+        digest: Digest,
+        size: u64,
+    ) -> RestorePoint {
+        let Change {
+            instance,
+            incarnation,
+            cause,
+            files,
+            files_after,
+            data_after,
+            unfinished,
+            failure,
+        } = change;
         let id = self.all().iter().map(|one| one.id.saturating_add(1)).fold(taken_at.0, u64::max);
-        let point = RestorePoint {
+        RestorePoint {
             id,
             instance,
             incarnation,
@@ -174,9 +254,9 @@ impl RestorePoints {
             data_after,
             digest,
             size,
-        };
-        self.add(draft, point.clone()).await?;
-        Ok(point)
+            unfinished,
+            failure,
+        }
     }
 
     /// Keeps a copy of another node's `point`.
@@ -191,6 +271,10 @@ impl RestorePoints {
     /// A temporary folder with room for `bytes`.
     pub(super) fn scratch(&self, bytes: u64) -> Result<TempDir> {
         self.reserve.check(bytes).context(NO_ROOM)?;
+        self.draft()
+    }
+
+    fn draft(&self) -> Result<TempDir> {
         make_private_folder(&self.folder)?;
         Ok(TempDir::new_in(&self.folder)?)
     }

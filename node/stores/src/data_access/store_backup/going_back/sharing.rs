@@ -13,11 +13,12 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, timeout};
 use wattle_contracts::call::CallError;
-use wattle_contracts::id::{CellName, LabelCondition as _, Labels, NodeId};
+use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
-use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::restores::{PointCause, RestorePoint, Restores};
+use wattle_mesh_core::restores::{PointCause, RestorePoint, Signer, may_have_served};
+use wattle_mesh_core::stores::{declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
+use wattle_node_base::restores;
 use wattle_node_base::rpc::{NodeClient, Protocol};
 use wattle_node_base::store_homes::home_in;
 use wattle_node_local::timestamp;
@@ -50,13 +51,10 @@ impl DataAccess {
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
         Box::pin(async move {
             let point: RestorePoint = serde_json::from_slice(&about).map_err(invalid)?;
-            let view = self.state.view()?;
-            let keepers = self.keepers(self.state.mesh_started()?, &point.instance);
-            let is_trusted = view.node(from).is_some_and(|node| {
-                point.instance.is_used_by(&node.about.labels)
-                    && (keepers.contains(&from)
-                        || self.may_have_served(&point.instance, &node.about.labels))
-            });
+            let mesh = self.state.mesh_started()?;
+            let keepers = self.keepers(mesh, &point.instance);
+            let is_trusted =
+                keepers.contains(&from) || self.is_former_home(mesh, &point.instance, from);
             if !is_trusted
                 || point.cause == PointCause::Upload
                 || !keepers.contains(&self.state.id())
@@ -65,7 +63,11 @@ impl DataAccess {
             }
 
             let points = self.providers.restore_points();
-            if !points.all().contains(&point) {
+            if let Some(known) = points.all().iter().find(|known| known.is_same(&point)) {
+                if point.unfinished.is_none() {
+                    points.finish(known).await;
+                }
+            } else {
                 let Some(backup) = backup else { return Ok(Reply::new(Bytes::from(WANTED))) };
                 let backup = backup.map_err(|error| error.to_string()).boxed();
                 points
@@ -80,14 +82,15 @@ impl DataAccess {
     pub(super) async fn tend_points(&self, mesh: &Mesh) {
         let points = self.providers.restore_points();
         let mut changes = points.watch();
-        // The time of the next attempt for each point and node; `None` once the node has it.
-        let mut due = BTreeMap::<(u64, StoreInstance, NodeId), Option<Instant>>::new();
+        // The time of the next attempt for each point and node; `None` once the node has it. A point is offered
+        // again when its change has finished.
+        let mut due = BTreeMap::<(u64, bool, StoreInstance, NodeId), Option<Instant>>::new();
         while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
             self.prune_points(mesh);
             let mut earlier = std::mem::take(&mut due);
             for point in points.all() {
                 for node in self.recipients(mesh, &point) {
-                    let key = (point.id, point.instance.clone(), node);
+                    let key = (point.id, point.unfinished.is_some(), point.instance.clone(), node);
                     let now = Instant::now();
                     let mut next = earlier.remove(&key).unwrap_or(Some(now));
                     if next.is_some_and(|next| next <= now) {
@@ -103,12 +106,17 @@ impl DataAccess {
         }
     }
 
-    /// Whether a node with `labels` may be a former home: it is in this node's cell, or an `on` of the store selects it.
-    fn may_have_served(&self, instance: &StoreInstance, labels: &Labels) -> bool {
+    /// Whether `node` may have served `instance` in any kept version of its app.
+    fn is_former_home(&self, mesh: &Mesh, instance: &StoreInstance, node: NodeId) -> bool {
+        let roster = mesh.roster();
+        let Some(member) = roster.member(node) else { return false };
+        let sender = Signer { node, labels: member.labels() };
+
         let desired = self.state.published();
-        let Ok(Target::Provider(spec)) = desired.target(&instance.store) else { return false };
-        labels.get(CellName::LABEL) == desired.labels().get(CellName::LABEL)
-            || spec.on.matches(labels)
+        let records = mesh.records();
+        let earlier = earlier_declarations(instance, |key| records.get(key));
+        let mut specs = declaration(&desired, instance).into_iter().chain(&earlier);
+        specs.any(|spec| may_have_served(instance, spec, &sender, desired.labels()))
     }
 
     fn prune_points(&self, mesh: &Mesh) {
@@ -117,8 +125,7 @@ impl DataAccess {
         let desired = self.state.published();
         let now = timestamp::now();
         points.remove_if(|point| {
-            let has_open_order =
-                || !Restores::of(mesh.records().iter()).open(&point.instance).is_empty();
+            let has_open_order = || !restores::read(mesh).open(&point.instance).is_empty();
             point.incarnation < desired.deletions().incarnation(&point.instance)
                 || (point.is_obsolete(&all, now, false)
                     && point.is_obsolete(

@@ -15,12 +15,13 @@ use wattle_contracts::provider::SqlRequest;
 use wattle_contracts::record::Migration;
 use wattle_node_api::DataLine;
 use wattle_node_local::timestamp;
+use wattle_node_providers::sql::exported::Differences;
 use wattle_node_providers::sql::{Databases, exported};
 
 use super::entries;
 use super::points::Change;
 use crate::data_access::store_backup::format::{Data, Head, Record, Section, VERSION, Writer};
-use crate::data_access::store_backup::lines_of;
+use crate::data_access::store_backup::{dump, lines_of};
 
 const SQL_CONTRACT: &str = "wattle:sql";
 
@@ -38,17 +39,17 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Exports the databases `names` into `folder`. The `known` fingerprints count instead of those of the files.
-    pub(super) async fn export(
+    /// Copies `all` databases into `folder`. The `known` fingerprints count instead of those of the files.
+    pub(super) async fn take(
         all: &dyn Databases,
-        names: &BTreeSet<String>,
-        known: &BTreeMap<String, Digest>,
+        known: BTreeMap<String, Digest>,
         folder: TempDir,
     ) -> Result<Self> {
-        let mut snapshot = Self::empty(folder);
-        for name in names {
-            all.export(name, snapshot.add_database(name)).await?;
-        }
+        let taken = all.snapshot().await?;
+        let path = folder.path().to_owned();
+        let files = spawn_blocking(move || taken.write_to(&path)).await??;
+
+        let snapshot = Self { databases: files.into_iter().collect(), ..Self::empty(folder) };
         snapshot.summarize(known).await
     }
 
@@ -67,7 +68,7 @@ impl Snapshot {
                 spawn_blocking(move || io::copy(&mut bytes, &mut file)).await??;
             }
         }
-        snapshot.summarize(&BTreeMap::new()).await
+        snapshot.summarize(BTreeMap::new()).await
     }
 
     pub(super) fn databases(&self) -> BTreeSet<String> {
@@ -75,12 +76,16 @@ impl Snapshot {
     }
 
     /// Describes its differences from the state `old` of the same store.
-    pub(super) async fn changes_since(&self, old: &Self) -> Result<Vec<String>> {
+    pub(super) async fn changes_since(&self, old: &Self) -> Result<Differences> {
         if let (Some(old), Some(new)) = (&old.entries, &self.entries) {
-            return entries::differences(old, new).await;
+            return Ok(Differences {
+                lines: entries::differences(old, new).await?,
+                resends: false,
+            });
         }
 
         let mut lines = Vec::new();
+        let mut resends = false;
         for path in self.migrations.keys() {
             if !old.migrations.contains_key(path) {
                 lines.push(format!("migration {path}"));
@@ -90,12 +95,14 @@ impl Snapshot {
             let before = old.databases.get(&name).cloned();
             let after = self.databases.get(&name).cloned();
             let compare = move || exported::differences(before.as_deref(), after.as_deref());
-            for line in spawn_blocking(compare).await?? {
+            let found = spawn_blocking(compare).await??;
+            resends |= found.resends;
+            for line in found.lines {
                 let is_default = name == SqlRequest::DEFAULT;
                 lines.push(if is_default { line } else { format!("database {name}, {line}") });
             }
         }
-        Ok(lines)
+        Ok(Differences { lines, resends })
     }
 
     /// Deletes its temporary files, and returns the backup that it was read from.
@@ -124,11 +131,7 @@ impl Snapshot {
             let _folder = folder;
             let mut out = Writer::new(out);
             out.head(&head).await?;
-            for (name, path) in databases {
-                let file = Section::of(File::open(path)?)?;
-                out.record(Record::Database(name), file.size(), file.data()).await?;
-            }
-            out.flush().await.map(|()| None)
+            dump::database_files(databases, out).await.map(|_| None)
         }))
     }
 
@@ -150,17 +153,18 @@ impl Snapshot {
         path
     }
 
-    async fn summarize(mut self, known: &BTreeMap<String, Digest>) -> Result<Self> {
-        let mut parts = Vec::new();
+    async fn summarize(mut self, mut fingerprints: BTreeMap<String, Digest>) -> Result<Self> {
         for (name, path) in self.databases.clone() {
-            let known = known.get(&name).copied();
+            let known = fingerprints.get(&name).copied();
             let summary = spawn_blocking(move || exported::summary(&path, known)).await??;
             self.migrations.extend(summary.migrations);
-            // A restore empties a database that its backup lacks.
-            if summary.fingerprint != Digest::of(&[]) {
-                parts.push(format!("{name} {}", summary.fingerprint));
-            }
+            fingerprints.insert(name, summary.fingerprint);
         }
+
+        // A restore empties a database that its backup lacks.
+        fingerprints.retain(|_, fingerprint| *fingerprint != Digest::of(&[]));
+        let parts: Vec<_> =
+            fingerprints.iter().map(|(name, digest)| format!("{name} {digest}")).collect();
         self.fingerprint = Digest::of(parts.join("\n").as_bytes());
         Ok(self)
     }

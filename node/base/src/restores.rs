@@ -1,0 +1,32 @@
+//! Reads the orders to restore stores, and the reports on them, from a node's records.
+
+use std::cell::LazyCell;
+
+use wattle_contracts::id::AppName;
+use wattle_contracts::record::{App, Record, RecordKey};
+use wattle_mesh_core::restores::{Restores, Signer};
+use wattle_mesh_net::Mesh;
+
+/// The orders, with the reports that count by the roster.
+pub fn read(mesh: &Mesh) -> Restores {
+    let records = mesh.records();
+    // Most meshes have no report.
+    let roster = LazyCell::new(|| mesh.roster());
+    let signer = |key| {
+        let node = mesh.present(key);
+        Some(Signer { node, labels: roster.member(node)?.labels() })
+    };
+
+    let mut restores = Restores::of(records.iter());
+    for record in records.iter() {
+        restores.add_reports(record, signer, |key| records.get(key));
+    }
+    restores
+}
+
+/// The newest version of `app`, which this node may not run yet; an empty one if it is not declared.
+pub fn newest_version(mesh: &Mesh, app: &AppName) -> App {
+    let records = mesh.records();
+    let declared = records.get(&RecordKey::App(app.clone())).and_then(Record::app);
+    declared.cloned().unwrap_or_else(|| App::new(app.clone()))
+}
