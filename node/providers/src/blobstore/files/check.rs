@@ -1,6 +1,6 @@
 //! The integrity check of one container, its repair, and its number of objects.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::{IsCancelled, PLAIN_FILES};
 
 use super::checksums::{Hasher, Object};
-use super::container::{open_object, shards};
+use super::container::{delete, open_object, shards};
 use super::draft::{Draft, sync_folder_of};
 use super::header::Header;
 use super::{DRAFTS, names_in};
@@ -97,8 +97,8 @@ pub(crate) fn check(
 
 /// Deletes the damaged objects, and rewrites a damaged description.
 pub(crate) fn repair(container: &Path, is_cancelled: &IsCancelled) -> Result<()> {
+    let drafts = container.parent().context("the container has no store")?.join(DRAFTS);
     if !is_description_sound(container, is_cancelled)? {
-        let drafts = container.parent().context("the container has no store")?.join(DRAFTS);
         // A container is found by the name of its folder, so the name in here is not needed.
         let (file, draft) = Draft::new(&drafts, &Header::new(""), container.join(PLAIN_FILES))?;
         draft.keep(&file)?;
@@ -108,7 +108,8 @@ pub(crate) fn repair(container: &Path, is_cancelled: &IsCancelled) -> Result<()>
         if !is_sound(open_object(&path), is_cancelled)?
             && !is_sound(open_object(&path), is_cancelled)?
         {
-            fs::remove_file(&path)?;
+            // A running backup must fail on the object, and not omit it.
+            delete(&path, &drafts)?;
             sync_folder_of(&path)?;
             tracing::warn!(file = %path.display(), "a damaged object was deleted");
         }

@@ -111,3 +111,15 @@ async fn a_repair_deletes_damaged_objects_and_keeps_the_container() {
     assert!(containers.created_at("photos").await.unwrap().is_some());
     assert_eq!(names(&*containers, "photos").await, ["other"]);
 }
+
+#[tokio::test]
+async fn a_snapshot_fails_on_a_damaged_object_that_a_repair_deletes_meanwhile() {
+    let root = tempfile::tempdir().unwrap();
+    let (containers, container) = photos(root.path()).await;
+    write(&*containers, "hit", data(100)).await.unwrap();
+    flip(&container.path("hit"), 0, 0);
+
+    let snapshot = containers.snapshot().await.unwrap();
+    repair_files("shop/photos", root.path(), &never()).unwrap();
+    snapshot.walk(&mut |_| Ok(())).unwrap_err();
+}
