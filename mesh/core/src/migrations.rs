@@ -4,6 +4,7 @@
 //! trial are applied only on request: each start of a component asks for the schemas that it [needs](SchemaNeed), and
 //! [waits](SchemaWait) for them. So a site is migrated when its turn comes, and a failed migration is a failed start.
 
+mod copy;
 mod history;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use wattle_contracts::record::{App, Backend, Migrations, ProviderKind, ProviderS
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 
+pub use self::copy::CopySchema;
 pub use self::history::{MigrationEvidence, RewrittenMigration, check_history, check_versions};
 use crate::desired_state::DesiredState;
 use crate::time::Time;

@@ -28,8 +28,8 @@ impl Machine {
                 .is_some_and(|(code, (schema, _))| code.schema(&need.provider, schema).is_some())
         });
         let Some(need) = start.schemas.next(needs) else { return false };
-        if self.copy_has(&need, cx.disk) == Some(true) {
-            self.continue_start(number, &need, MigrationStatus::Applied, cx);
+        if let Some(status) = self.copy_schema(&need, cx.disk).known_status() {
+            self.continue_start(number, &need, status, cx);
             return true;
         }
 
@@ -75,12 +75,7 @@ impl Machine {
             |kind| MigrationStatus::Unreachable(kind.to_string()),
             |results| migration_status(results),
         );
-        let status = match status {
-            MigrationStatus::Applied if self.copy_has(&need, cx.disk) == Some(false) => {
-                MigrationStatus::Running("its copy on this node is catching up".into())
-            }
-            status => status,
-        };
+        let status = self.copy_schema(&need, cx.disk).status(status);
         self.continue_start(number, &need, status, cx);
     }
 

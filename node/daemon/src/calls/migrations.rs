@@ -9,7 +9,7 @@ use wattle_contracts::provider::MigrationStatus;
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::following::Purpose;
-use wattle_mesh_core::migrations::{ASK_TIMEOUT, Schema, SchemaNeed, contract};
+use wattle_mesh_core::migrations::{ASK_TIMEOUT, CopySchema, Schema, SchemaNeed, contract};
 use wattle_mesh_net::Reply;
 use wattle_node_base::state::upgrade;
 use wattle_runtime::CallContext;
@@ -38,29 +38,28 @@ impl NodeHostServices {
 }
 
 impl CallRouter {
-    /// A component that reads a copy needs the schema there. The store itself is asked only while the copy lacks it.
     async fn migrate_for_start(
         &self,
         provider: &ComponentId,
         id: Digest,
     ) -> Result<MigrationStatus, CallError> {
+        let copy = self.copy_schema(provider, id).await;
+        match copy.known_status() {
+            Some(status) => Ok(status),
+            None => Ok(copy.status(self.route_migration(provider, id).await?)),
+        }
+    }
+
+    async fn copy_schema(&self, provider: &ComponentId, id: Digest) -> CopySchema {
         let desired = self.state.desired();
         let copied =
             Schema::find(&desired, provider, id).zip(Purpose::Copy.declaration(&desired, provider));
         let Some(((schema, _), spec)) = copied else {
-            return self.route_migration(provider, id).await;
+            return CopySchema::NoCopy;
         };
         match self.followers.copy(provider, spec, Instant::now() + ASK_TIMEOUT).await {
-            None => self.route_migration(provider, id).await,
-            Some(copy) if copy.has_migrations(schema.migrations).await => {
-                Ok(MigrationStatus::Applied)
-            }
-            Some(_) => Ok(match self.route_migration(provider, id).await? {
-                MigrationStatus::Applied => {
-                    MigrationStatus::Running("its copy on this node is catching up".into())
-                }
-                status => status,
-            }),
+            Some(copy) => CopySchema::of_copy(copy.has_migrations(schema.migrations).await),
+            None => CopySchema::NoCopy,
         }
     }
 

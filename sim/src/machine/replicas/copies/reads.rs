@@ -5,7 +5,7 @@ use std::time::Duration;
 use wattle_contracts::call::{CallHeader, CallRoute, ErrorKind, Source};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::SqlOperation;
-use wattle_mesh_core::migrations::{Schema, SchemaNeed};
+use wattle_mesh_core::migrations::{CopySchema, Schema, SchemaNeed};
 
 use super::CopiedState;
 use crate::machine::stores::own_context;
@@ -60,15 +60,19 @@ impl Machine {
         reader.execute(call, &context).map(respond)
     }
 
-    /// Whether this node's copy has the schema of `need`; `None` if its calls go to the store.
-    pub(in crate::machine) fn copy_has(
+    /// The state of this node's copy, for the schema of `need`.
+    pub(in crate::machine) fn copy_schema(
         &self,
         need: &SchemaNeed,
         disk: &DiskContents,
-    ) -> Option<bool> {
-        let data = self.own_copy(&need.provider, disk)?.data.as_ref()?;
-        let (schema, _) = Schema::find(&self.desired, &need.provider, need.schema)?;
-        Some(data.has_migrations(schema.migrations))
+    ) -> CopySchema {
+        let data = self.own_copy(&need.provider, disk).and_then(|copy| copy.data.as_ref());
+        match data.zip(Schema::find(&self.desired, &need.provider, need.schema)) {
+            Some((data, (schema, _))) => {
+                CopySchema::of_copy(data.has_migrations(schema.migrations))
+            }
+            None => CopySchema::NoCopy,
+        }
     }
 
     fn own_copy<'d>(&self, store: &ComponentId, disk: &'d DiskContents) -> Option<&'d CopiedState> {
