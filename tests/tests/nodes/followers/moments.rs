@@ -1,54 +1,39 @@
 //! Every moment restores to the sales that were committed by then, whatever has happened to the nodes.
 
+mod books;
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::path::Path;
+
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
+use tokio::time::sleep;
 use wattle_tests::node::meet;
 use wattle_tests::seeds;
 
+use self::books::Books;
 use super::*;
 
 const MOMENTS: usize = 100;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 enum Fault {
     Crash,
     CrashOfBoth,
     NewLeader,
     TakeOver,
+    LossyTakeOver,
     WrongDelete,
-}
-
-/// The sales so far, and the spans of time in which no write was under way, each with its sales.
-struct Books {
-    random: SmallRng,
-    sales: Vec<usize>,
-    next: usize,
-    since: i64,
-    spans: Vec<(i64, i64, String)>,
 }
 
 fn millis() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
-impl Books {
-    async fn end_span(&mut self) {
-        let ids: Vec<String> = self.sales.iter().map(ToString::to_string).collect();
-        let ids = if ids.is_empty() { "none".into() } else { ids.join("_") };
-        self.spans.push((self.since, millis(), format!("ids\n{ids}\n")));
-        now().await;
-    }
-
-    async fn sell_some(&mut self, till: &TestNode) {
-        for _ in 0..self.random.random_range(2..6) {
-            self.end_span().await;
-            self.next += 1;
-            sell(till, self.next, self.random.random_range(1..20_000)).await;
-            self.sales.push(self.next);
-            self.since = millis();
-        }
-    }
+fn moment(millis: i64) -> String {
+    jiff::Timestamp::from_millisecond(millis).unwrap().to_string()
 }
 
 async fn both_have_it(node: &TestNode) {
@@ -59,6 +44,55 @@ async fn both_have_it(node: &TestNode) {
         holds(members.iter().filter(is_current).count() == 2, stores)
     })
     .await;
+}
+
+/// Runs `fault` after `delay`, while the node with the folder `data` makes one sale after another.
+async fn sell_during(books: &mut Books, data: &Path, delay: Duration, fault: impl Future) {
+    let is_over = Cell::new(false);
+    let selling = async {
+        while !is_over.get() {
+            books.try_sale(data).await;
+        }
+    };
+    let failing = async {
+        sleep(delay).await;
+        fault.await;
+        is_over.set(true);
+    };
+    tokio::join!(selling, failing);
+}
+
+async fn take_over(till: &TestNode) {
+    until_ok(till, &["store", "take-over", SHOP, "--yes"]).await;
+}
+
+/// Has `hit` sell alone, and `other` take over without those sales. Returns the times that the history may lack.
+async fn lose_sales(
+    books: &mut Books,
+    keeper: &TestNode,
+    hit: &mut TestNode,
+    other: &mut TestNode,
+) -> Range<i64> {
+    other.kill();
+    take_over(hit).await;
+    let alone = millis();
+    books.sell_some(hit).await;
+    let sold = millis();
+    verified(keeper, SHOP, 1).await;
+
+    hit.kill();
+    other.restart().await;
+    let dark = now().await;
+    take_over(other).await;
+    verified(keeper, SHOP, 1).await;
+    let gap = sold + 1..millis();
+    books.delete(alone, gap.clone());
+
+    // The lost sales can still be read.
+    books.check(sold, &sales_at(keeper, &moment(sold)).await.ok());
+    assert!(sales_at(keeper, &dark).await.refused().contains("has a gap between"));
+    hit.restart().await;
+    gap
 }
 
 async fn run(seed: u64) {
@@ -76,55 +110,70 @@ async fn run(seed: u64) {
     .await;
     until_ok(&tills[0], &["sql", SHOP, CREATE]).await;
     verified(&keeper, SHOP, 1).await;
+    both_have_it(&tills[0]).await;
 
-    let random = SmallRng::seed_from_u64(seed);
-    let mut books =
-        Books { random, sales: Vec::new(), next: 0, since: millis(), spans: Vec::new() };
+    let mut random = SmallRng::seed_from_u64(seed);
+    let mut books = Books::default();
+    let mut gap = 0..0;
     let mut faults = [
         Fault::Crash,
         Fault::CrashOfBoth,
         Fault::NewLeader,
         Fault::TakeOver,
-        Fault::TakeOver,
+        Fault::LossyTakeOver,
         Fault::WrongDelete,
     ];
-    faults.shuffle(&mut books.random);
+    faults.shuffle(&mut random);
     for fault in faults {
-        tills.shuffle(&mut books.random);
+        tills.shuffle(&mut random);
         let [hit, other] = &mut tills;
-        let is_office_away = books.random.random_bool(0.5);
+        let is_office_away = random.random_bool(0.5) && fault != Fault::LossyTakeOver;
         println!("seed {seed}: {fault:?} of {}, office away: {is_office_away}", hit.name());
         if is_office_away {
             keeper.kill();
         }
         books.sell_some(other).await;
 
+        let data = other.data().to_owned();
+        let delay = Duration::from_millis(random.random_range(0..300));
         match fault {
             Fault::Crash => {
-                hit.kill();
-                hit.restart().await;
+                let crash = async {
+                    hit.kill();
+                    hit.restart().await;
+                };
+                sell_during(&mut books, &data, delay, crash).await;
             }
             Fault::CrashOfBoth => {
-                hit.kill();
-                other.kill();
-                tokio::join!(hit.restart(), other.restart());
+                let crash = async {
+                    hit.kill();
+                    other.kill();
+                    tokio::join!(hit.restart(), other.restart());
+                };
+                sell_during(&mut books, &data, delay, crash).await;
             }
-            Fault::NewLeader => _ = until_ok(hit, &["store", "mv", SHOP, "--to", hit.name()]).await,
+            Fault::NewLeader => {
+                let words = ["store", "mv", SHOP, "--to", hit.name()];
+                sell_during(&mut books, &data, delay, until_ok(hit, &words)).await;
+            }
             Fault::TakeOver => {
-                hit.kill();
-                until_ok(other, &["store", "take-over", SHOP, "--yes"]).await;
-                books.sell_some(other).await;
-                hit.restart().await;
+                let crash = async {
+                    hit.kill();
+                    take_over(other).await;
+                    hit.restart().await;
+                };
+                sell_during(&mut books, &data, delay, crash).await;
             }
+            Fault::LossyTakeOver => gap = lose_sales(&mut books, &keeper, hit, other).await,
             Fault::WrongDelete => {
-                books.end_span().await;
+                let begun = millis();
                 until_ok(other, &["sql", SHOP, "DELETE FROM sales"]).await;
-                books.sales.clear();
-                books.since = millis();
+                books.delete(0, begun..millis());
             }
         }
 
         books.sell_some(other).await;
+        books.settle(other).await;
         both_have_it(other).await;
         if is_office_away {
             keeper.restart().await;
@@ -132,24 +181,25 @@ async fn run(seed: u64) {
         verified(&keeper, SHOP, 1).await;
     }
 
-    books.end_span().await;
+    let events = books.events();
+    let spans: Vec<_> = events.windows(2).filter(|span| !gap.contains(&span[0])).collect();
     for _ in 0..MOMENTS {
-        let (from, to, sales) = books.spans.choose(&mut books.random).unwrap();
-        let moment =
-            jiff::Timestamp::from_millisecond(books.random.random_range(*from..=*to)).unwrap();
-        assert_eq!(
-            sales_at(&keeper, &moment.to_string()).await.ok(),
-            *sales,
-            "seed {seed}, at {moment}"
-        );
+        let span = spans.choose(&mut random).unwrap();
+        let time = random.random_range(span[0]..span[1]);
+        books.check(time, &sales_at(&keeper, &moment(time)).await.ok());
     }
+
     let status = keeper.verb(["status", "chain"]).await.ok();
     assert!(
         status.contains("shop at north: restorable from")
             && status.contains("trial restore passed"),
         "{status}"
     );
-    assert!(!status.contains("GAP"), "{status}");
+    assert_eq!(
+        verified(&keeper, SHOP, 1).await[0]["periods"].as_array().unwrap().len(),
+        2,
+        "{status}"
+    );
 }
 
 #[test]
