@@ -3,11 +3,13 @@
 mod copies;
 mod large;
 mod litestream;
+mod shop;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use self::shop::{SHOP, Shop};
 use crate::commands::Options;
 use crate::node::{Node, Site, run, wait};
 use crate::report::{Report, Target};
@@ -25,7 +27,8 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         copies::measure(report).await?;
     }
     if options.wants("history-sales") {
-        sales(options, report).await?;
+        sales(options, report, "sales per second with `history`, 64 at once (without)", 1).await?;
+        sales(options, report, "the same with 2 replicas on both sides", 2).await?;
     }
     if options.wants("restore") {
         large::restore(size_mib, report).await?;
@@ -39,15 +42,16 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
-async fn sales(options: &Options, report: &mut Report) -> Result<()> {
+async fn sales(
+    options: &Options,
+    report: &mut Report,
+    what: &'static str,
+    replicas: usize,
+) -> Result<()> {
     eprintln!("sales with a history");
-    let manifest = sale::APP
-        .replace("[provider.shop]", "[provider.shop]\nhistory = { on = { role = \"office\" } }");
-    let site = Site::at(places::on_disk("history")?)?;
-    let (till, keeper) = sale::open_shop(&site, &manifest).await?;
-    catch_up(&site, &keeper, "chain/shop").await?;
-    let plain_site = Site::at(places::on_disk("no-history")?)?;
-    let (plain_till, _office) = sale::open_shop(&plain_site, sale::APP).await?;
+    let followed = Shop::open(replicas, "history = { on = { role = \"office\" } }").await?;
+    catch_up(&followed.site, &followed.office, SHOP).await?;
+    let plain = Shop::open(replicas, "").await?;
 
     let sell = async |till: &Node| {
         let gateway = till.http().await?;
@@ -55,11 +59,10 @@ async fn sales(options: &Options, report: &mut Report) -> Result<()> {
         // Its backlog would slow the other mesh's round.
         sale::until_booked(gateway).await.map(|()| round)
     };
-    let without = async || sell(&plain_till).await.map(Some);
-    let rounds = in_turns(options.pick(8, 1), async || sell(&till).await, without).await?;
-    let what = "sales per second with `history`, 64 at once (without)";
+    let without = async || sell(&plain.till).await.map(Some);
+    let rounds = in_turns(options.pick(8, 1), async || sell(&followed.till).await, without).await?;
     report.compare(compared(what, &rounds, Target::AtLeast(0.9), ""));
-    catch_up(&site, &keeper, "chain/shop").await
+    catch_up(&followed.site, &followed.office, SHOP).await
 }
 
 async fn all_sites(count: usize, report: &mut Report) -> Result<()> {

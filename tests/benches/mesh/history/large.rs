@@ -61,11 +61,11 @@ pub(super) async fn restore(size_mib: u64, report: &mut Report) -> Result<()> {
     eprintln!("a restore to a time");
     let folder = places::on_disk("scans")?;
     let file = database(folder.path(), size_mib)?;
-    let ours = restore_ours(&file, size_mib).await?;
+    let (ours, live) = restore_ours(&file, size_mib).await?;
     let theirs = restore_theirs(&file, size_mib).await?;
 
     report.compare(Comparison {
-        what: "restoring a database to a time, as a file (Litestream)",
+        what: "restoring a database to a time, as an SQLite file (Litestream)",
         ours: format!("{:.1?} for {size_mib} MiB", ours.time),
         theirs: theirs.as_ref().map_or(MISSING.into(), |cost| format!("{:.1?}", cost.time)),
         found: theirs.map(|cost| ours.time.div_duration_f64(cost.time)),
@@ -73,10 +73,19 @@ pub(super) async fn restore(size_mib: u64, report: &mut Report) -> Result<()> {
     });
     let total = (ours.node + ours.command) as f64 / 1024.0;
     report.check("additional memory for that restore", memory(&ours), total, MEMORY);
+
+    let text = format!("{}; it takes {:.1?}", memory(&live), live.time);
+    report.check(
+        "additional memory for restoring the store itself",
+        text,
+        live.node as f64 / 1024.0,
+        MEMORY,
+    );
     Ok(())
 }
 
-async fn restore_ours(file: &Path, size_mib: u64) -> Result<Cost> {
+/// The cost of a restore to a file, and that of one into the store.
+async fn restore_ours(file: &Path, size_mib: u64) -> Result<(Cost, Cost)> {
     let site = Site::at(places::on_disk("restore")?)?;
     let till = site.start("till", false).await?;
     let keeper = site.start("keeper", false).await?;
@@ -96,13 +105,17 @@ async fn restore_ours(file: &Path, size_mib: u64) -> Result<Cost> {
     drop(keeper);
     let keeper = site.start("keeper", false).await?;
     keeper.sees(1).await?;
-    let mut command = site.command(&keeper, &["store", "backup", STORE, "--at", &time]);
-    command.arg(file.with_extension("backup"));
-    let cost = Cost::of(command, &[&keeper]).await?;
 
-    let count = ["store", "sql", STORE, "--at", &time, "--timeout", "5min", COUNT];
-    has_all_rows(&run(&mut site.command(&keeper, &count))?, size_mib)?;
-    Ok(cost)
+    let exported = file.with_file_name("exported.sqlite");
+    let mut command = site.command(&keeper, &["store", "export", STORE, "--at", &time]);
+    command.arg(&exported);
+    let to_file = Cost::of(command, &[&keeper]).await?;
+    file_has_all_rows(&exported, size_mib)?;
+
+    let command = site.command(&keeper, &["store", "restore", STORE, "--at", &time, "--yes"]);
+    let live = Cost::of(command, &[&keeper, &till]).await?;
+    has_all_rows(&sql(&site, &till, COUNT).await?, size_mib)?;
+    Ok((to_file, live))
 }
 
 async fn restore_theirs(file: &Path, size_mib: u64) -> Result<Option<Cost>> {
@@ -113,8 +126,7 @@ async fn restore_theirs(file: &Path, size_mib: u64) -> Result<Option<Cost>> {
 
     let restored = file.with_extension("restored");
     let cost = Cost::of(peer.restore(time, &restored), &[]).await?;
-    let count: i64 = Connection::open(restored)?.query_row(COUNT, [], |row| row.get(0))?;
-    has_all_rows(&count.to_string(), size_mib)?;
+    file_has_all_rows(&restored, size_mib)?;
     Ok(Some(cost))
 }
 
@@ -128,6 +140,11 @@ fn database(folder: &Path, size_mib: u64) -> Result<PathBuf> {
         size_mib * ROWS_PER_MIB
     ))?;
     Ok(file)
+}
+
+fn file_has_all_rows(file: &Path, size_mib: u64) -> Result<()> {
+    let count: i64 = Connection::open(file)?.query_row(COUNT, [], |row| row.get(0))?;
+    has_all_rows(&count.to_string(), size_mib)
 }
 
 fn has_all_rows(counted: &str, size_mib: u64) -> Result<()> {
