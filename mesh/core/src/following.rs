@@ -5,6 +5,7 @@
 //! `docs/internals/decisions/0079`.
 
 mod catalog;
+mod faults;
 mod moment;
 mod name;
 mod search;
@@ -19,6 +20,7 @@ use wattle_contracts::id::{ComponentId, LabelCondition as _, Labels};
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
 
 pub use self::catalog::{Catalog, Cleanup, Run};
+pub use self::faults::Faults;
 pub use self::moment::{MomentSearch, Period, Unrestorable};
 pub use self::name::{RunId, SegmentName};
 pub use self::search::{SourceReport, SourceRole, SourceSearch, Urgency};

@@ -26,10 +26,11 @@ use wattle_node_local::data_dir;
 
 use self::transport::RequestBody;
 pub use self::transport::{ApiTransport, NetworkAddress, NetworkAddressError};
+use crate::json_lines::data_lines;
 use crate::signing::{Asked, sign_draft};
 use crate::{
-    ApiError, Base64Wire, BatchRequest, DRAFT, DRAFT_PINNED, Draft, DraftsReply, NOTICE,
-    RecordRequest, RollbackTargets, WITH_VERSIONS, json_lines,
+    ApiError, Base64Wire, BatchRequest, DRAFT, DRAFT_PINNED, DataLine, Draft, DraftsReply, NOTICE,
+    QuestionRequest, RecordRequest, RollbackTargets, WITH_VERSIONS, json_lines,
 };
 
 /// The `User-Agent` header of requests to nodes and registries.
@@ -165,6 +166,15 @@ impl Client {
     ) -> Result<impl Stream<Item = Result<T, ClientError>> + use<T, M>, ClientError> {
         let bytes = serde_json::to_vec(message).map_err(ClientError::broken)?;
         self.lines_of(Method::POST, path, bytes.into()).await
+    }
+
+    /// Asks a question about a store's data, and streams the lines of the response.
+    pub async fn ask_for_data(
+        &self,
+        question: &QuestionRequest,
+    ) -> Result<BoxStream<'static, Result<DataLine, ClientError>>, ClientError> {
+        let parts = self.post_for_stream("/v1/questions", question).await?;
+        Ok(data_lines(parts, ClientError::Broken).boxed())
     }
 
     /// Sends `message` in a `POST` request, and streams the bytes of the response.

@@ -12,13 +12,13 @@ use tokio::time::sleep;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::read_limited;
-use wattle_contracts::record::{App, ProviderSpec, StoreInstance};
+use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreInstance};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, DeclaredStore,
-    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy,
+    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, PastState,
     SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
@@ -105,14 +105,24 @@ impl StoreArgs {
         Ok((Asker::new(&self.node, &nodes)?, node))
     }
 
-    /// Sends a question to a node that has the state of `store` at `moment`. The store may have been removed since.
-    async fn ask_history(
+    /// The kind of `store`. That of a removed one is in its history.
+    pub(crate) async fn kind_of(&self, store: &ComponentId) -> Result<ProviderKind> {
+        let app = declared_app(&self.node.client()?, store).await?;
+        match (spec_of(app.as_ref(), store), self.moment) {
+            (Err(error), Some(moment)) => {
+                let (_, _, state) = self.find_past(moment, store).await?;
+                ProviderKind::embedded(&state.contract).ok_or(error)
+            }
+            (spec, _) => Ok(spec?.kind.clone()),
+        }
+    }
+
+    /// The state of `store` at `moment`, and the way to its node. The store may have been removed since.
+    async fn find_past(
         &self,
         moment: Moment,
         store: &ComponentId,
-        (question, arguments): (&str, &impl Serialize),
-        on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
-    ) -> Result<()> {
+    ) -> Result<(Asker, NodeId, PastState)> {
         let client = self.node.client()?;
         let app = declared_app(&client, store).await?;
         let spec = app.as_ref().and_then(|app| app.providers.get(&store.name));
@@ -132,6 +142,18 @@ impl StoreArgs {
         let (node, state) = found
             .state_of(site.as_ref(), &nodes)
             .with_context(|| format!("`{store}` can't be read at {moment}"))?;
+        Ok((asker, node, state))
+    }
+
+    /// Sends a question about that state.
+    async fn ask_history(
+        &self,
+        moment: Moment,
+        store: &ComponentId,
+        (question, arguments): (&str, &impl Serialize),
+        on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
+    ) -> Result<()> {
+        let (asker, node, state) = self.find_past(moment, store).await?;
         if state.taken_ms != moment.0 {
             eprintln!(
                 "wattle: using the snapshot of {}, the last before that time",
@@ -139,8 +161,7 @@ impl StoreArgs {
             );
         }
 
-        let mut lines =
-            Box::pin(asker.ask::<DataLine, _>(node, &state.name, question, arguments).await?);
+        let mut lines = asker.ask_for_data(node, &state.name, question, arguments).await?;
         loop {
             let wants_more =
                 match lines.try_next().await?.context("the node's response was interrupted")? {
@@ -251,7 +272,7 @@ impl StoreArgs {
 
         let target = copy.as_ref().map_or(store, |copy| &copy.name).clone();
         let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node)));
-        let lines = asker.ask::<DataLine, _>(node, &target, question, arguments).await;
+        let lines = asker.ask_for_data(node, &target, question, arguments).await;
         let not_running = Reason::NotRunning { target: store, node }.to_string();
         let has_moved = |why: &str| {
             is_replicated
@@ -267,7 +288,7 @@ impl StoreArgs {
             {
                 return Err(anyhow!(error.error).context(NotBegun).context(on_node()));
             }
-            lines => Box::pin(lines.with_context(on_node)?),
+            lines => lines.with_context(on_node)?,
         };
         let mut has_begun = false;
         let interrupted =

@@ -17,8 +17,8 @@ use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::{
-    AnswerLine, Base64Wire, Client, ClientError, MAX_QUESTIONS, Names, NodesReply, QUESTIONS,
-    QuestionRequest,
+    AnswerLine, Base64Wire, Client, ClientError, DataLine, MAX_QUESTIONS, Names, NodesReply,
+    QUESTIONS, QuestionRequest,
 };
 use wattle_node_local::data_dir;
 use wattle_node_local::timestamp;
@@ -127,6 +127,17 @@ impl Asker {
     ) -> Result<impl Stream<Item = Result<T, ClientError>> + use<T, A>, ClientError> {
         let request = self.question(node, target, question, arguments)?;
         self.client.post_lines("/v1/questions", &request).await
+    }
+
+    /// The same for a question about a store's data.
+    pub(super) async fn ask_for_data(
+        &self,
+        node: NodeId,
+        target: &ComponentId,
+        question: &str,
+        arguments: &impl Serialize,
+    ) -> Result<BoxStream<'static, Result<DataLine, ClientError>>, ClientError> {
+        self.client.ask_for_data(&self.question(node, target, question, arguments)?).await
     }
 
     /// The answers to all of these questions, over one connection.

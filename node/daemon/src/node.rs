@@ -248,7 +248,7 @@ impl Node {
             remote_operators,
         ));
         let uploads = Uploads::new(data_dir.root());
-        let followers =
+        let archives =
             Followers::open(state.clone(), providers.clone(), uploads.clone(), data_dir.root());
         let router = Arc::new(CallRouter::new(
             state.clone(),
@@ -261,7 +261,7 @@ impl Node {
             replicas.clone(),
             executor.clone(),
             repeats.clone(),
-            followers.clone(),
+            archives.clone(),
             http_client,
             tracer.clone(),
             logs.clone(),
@@ -277,7 +277,7 @@ impl Node {
             providers: providers.clone(),
             audit: audit.clone(),
             uploads,
-            followers,
+            followers: archives.clone(),
             copies: OfficeCopies::of(data_dir),
             remote_operators,
         };
@@ -373,6 +373,7 @@ impl Node {
             repeats,
             authorizer,
             providers: providers.clone(),
+            followers: archives,
             telemetry,
         });
 

@@ -30,6 +30,9 @@ pub trait Machine: Send + Sync {
     /// that there is no log yet, so that all that the embedded backend has committed must be kept and made durable.
     fn open(&self, is_new: bool) -> BoxFuture<'_, Result<(), BackendError>>;
 
+    /// Notes that nothing will read the data after a crash, so that it needs no syncs. It follows `open`.
+    fn make_temporary(&self) {}
+
     /// Applies committed effects in order, each with its index. A piece of a copy has the index 0. The effects come from
     /// another node, and are validated. During a tenure, they are exactly the proposed ones, in their order.
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>>;

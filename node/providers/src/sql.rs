@@ -19,7 +19,9 @@ mod transactions;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
@@ -89,6 +91,27 @@ pub fn applied(folder: &Path, refusal: &str) -> anyhow::Result<Arc<dyn Databases
         _ = (folder, refusal);
         anyhow::bail!("this build of Wattle has no SQLite")
     }
+}
+
+/// The same databases as SQLite files. Blocks.
+pub fn applied_files(folder: &Path) -> anyhow::Result<Vec<StreamedDatabase>> {
+    #[cfg(feature = "sqlite")]
+    return sqlite::applied_files(folder);
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = folder;
+        anyhow::bail!("this build of Wattle has no SQLite")
+    }
+}
+
+/// An SQLite file that is read on demand.
+pub struct StreamedDatabase {
+    /// The name of the database.
+    pub name: String,
+    /// The size of the file, in bytes.
+    pub size: u64,
+    /// Its content, which is verified against the checksums of its pages.
+    pub parts: BoxStream<'static, anyhow::Result<Bytes>>,
 }
 
 /// The databases of one provider. Dropping a pending future cancels its work.

@@ -17,13 +17,15 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_net::BodyStream;
-use wattle_node_api::DataLine;
+use wattle_node_api::{BackupQuery, Base64Bytes, DataLine};
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
-pub use self::store_backup::format::{DataOrigin, Record as BackupRecord, Section, read_backup};
+pub use self::store_backup::format::{
+    DataOrigin, Record as BackupRecord, Section, check_backup_head, read_backup,
+};
 pub(crate) use self::store_backup::format::{Head as BackupHead, VERSION as BACKUP_VERSION};
 pub use self::store_backup::going_back::RestorePoints;
 pub use self::store_backup::{Uploads, read_records};
@@ -104,6 +106,19 @@ fn response(groups: impl Stream<Item = Vec<DataLine>> + Send + 'static) -> BodyS
 /// The response with the lines of a task.
 fn channel_response(mut lines: Receiver<DataLine>) -> BodyStream {
     response(stream::poll_fn(move |context| lines.poll_recv(context)).map(|line| vec![line]))
+}
+
+/// The same for the `question` of a backup, whose client may take the bytes without Base64.
+fn backup_response(question: &Question, mut lines: Receiver<DataLine>) -> BodyStream {
+    let is_raw = matches!(question.read(), Ok(BackupQuery { raw: true }));
+    let encode = move |line| match line {
+        DataLine::Value(Base64Bytes(bytes)) if is_raw && !bytes.is_empty() => {
+            vec![json_line(&DataLine::Raw(bytes.len())), Ok(bytes.into())]
+        }
+        line => vec![json_line(&line)],
+    };
+    let lines = stream::poll_fn(move |context| lines.poll_recv(context));
+    BodyStream::new(lines.map(encode).flat_map(stream::iter))
 }
 
 /// The error for a request that can't be executed as it is.

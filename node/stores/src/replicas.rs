@@ -4,6 +4,7 @@
 mod as_copy;
 mod choices;
 mod feed;
+mod former;
 mod gaps;
 mod group;
 mod histories;

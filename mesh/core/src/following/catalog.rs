@@ -56,6 +56,11 @@ impl Catalog {
         Self { writer, runs: runs.map(|run| (run.id, run)).collect() }
     }
 
+    /// The catalog of the same segments, of which exactly these are `damaged`.
+    pub fn with_damage(&self, damaged: &BTreeSet<SegmentName>) -> Self {
+        Self::new(self.writer, self.names().copied().collect(), damaged)
+    }
+
     /// The runs that have a restorable state, oldest first.
     pub fn whole_runs(&self) -> impl DoubleEndedIterator<Item = &Run> {
         self.runs.values().filter(|run| run.period().is_some())

@@ -2,13 +2,15 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Content, Segment};
 
 /// The first word of a name: the version of the format.
 const FORMAT: &str = "v1";
 
 /// Identifies a run. Later runs are greater.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunId {
     /// Its number in the archive.
     pub number: u64,
@@ -17,7 +19,7 @@ pub struct RunId {
 }
 
 /// The description of a stored segment. Times are in milliseconds since the Unix epoch.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SegmentName {
     /// Its run.
     pub run: RunId,

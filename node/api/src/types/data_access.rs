@@ -17,7 +17,7 @@ pub const READ_ONLY_SQL_QUESTION: &str = "read-only-sql";
 /// The question whose arguments are a [`KeyValueQuery`].
 pub const KEY_VALUE_QUESTION: &str = "kv";
 
-/// The question for the backup of a store, without arguments. Its bytes arrive as [`DataLine::Value`].
+/// The question for the backup of a store, with a [`BackupQuery`] or `null`. Its bytes arrive as [`DataLine::Value`].
 pub const BACKUP_STORE_QUESTION: &str = "backup-store";
 
 /// The question whose arguments are a [`RestoreStep`].
@@ -31,6 +31,13 @@ pub const MIGRATIONS_QUESTION: &str = "migrations";
 
 /// Maximum size of the arguments of a question, in bytes: enough for the largest value of a store.
 pub const MAX_ARGUMENTS: usize = 32 << 20;
+
+/// The arguments of a backup. Wattle 0.3 ignores them.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupQuery {
+    /// Whether the client reads [`DataLine::Raw`].
+    pub raw: bool,
+}
 
 /// Statements to run in one transaction.
 #[derive(Debug, Serialize, Deserialize)]
@@ -115,6 +122,8 @@ pub enum DataLine {
     Rows(Vec<Vec<SqlCell>>),
     /// The value of the key, or the next bytes of a backup.
     Value(Base64Bytes),
+    /// The number of unencoded bytes that follow this line. The client turns both into a [`Self::Value`].
+    Raw(usize),
     /// The key does not exist.
     NoSuchKey,
     /// More keys.

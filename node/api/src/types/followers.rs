@@ -64,6 +64,8 @@ pub struct FollowerInfo {
 pub struct PastState {
     /// The target of the questions that read it.
     pub name: ComponentId,
+    /// The contract that the store had.
+    pub contract: String,
     /// The requested time, or else that of the last snapshot before it, in milliseconds since the Unix epoch.
     pub taken_ms: u64,
 }

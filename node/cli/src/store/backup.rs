@@ -3,7 +3,7 @@
 //! The node writes and reads the content of the file. Its last line is the digest of that content.
 
 use std::fs::File;
-use std::io::{self, Seek as _, Write as _};
+use std::io::{self, Seek as _, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -12,9 +12,10 @@ use clap::Args;
 use serde_json::{Deserializer, Value, json};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
-use wattle_contracts::record::{App, ProviderSpec};
+use wattle_contracts::record::{App, ProviderKind};
 use wattle_node_api::{
-    BACKUP_STORE_QUESTION, Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep,
+    BACKUP_STORE_QUESTION, BackupQuery, Base64Bytes, DataLine, OfficeCopy, RESTORE_STORE_QUESTION,
+    RestoreStep,
 };
 
 use super::assign::assign_restored;
@@ -51,6 +52,14 @@ pub(crate) struct Restore {
     pub(super) at: StoreArgs,
 }
 
+/// The description of a backup that has arrived.
+pub(super) struct Received {
+    entries: u64,
+    pub(super) size: u64,
+    /// The office's copy, if that has answered in place of the store.
+    pub(super) copy: Option<OfficeCopy>,
+}
+
 impl Backup {
     pub(super) async fn run(self) -> Result<()> {
         let (outcome, text) = self.write().await?;
@@ -71,28 +80,9 @@ impl Backup {
         }
         let folder = folder_of(&self.file);
         let mut draft = NamedTempFile::new_in(folder).with_context(failed)?;
-        let unit = unit(declared_app(&self.at.node.client()?, store).await?.as_ref(), store);
-        let mut size = 0;
-        let mut entries = 0;
-        // It begins with the data, after any note about the source.
-        let mut progress = None;
-        let mut on_line = |line| {
-            match line {
-                DataLine::Value(Base64Bytes(part)) => {
-                    draft.write_all(&part).with_context(failed)?;
-                    size += part.len() as u64;
-                    progress
-                        .get_or_insert_with(|| TransferProgress::new("received", None))
-                        .add(part.len());
-                }
-                DataLine::Entries(count) => entries = count,
-                _ => {}
-            }
-            Ok(true)
-        };
-        let received = self.at.ask(store, (BACKUP_STORE_QUESTION, &()), &mut on_line).await;
-        drop(progress);
-        let copy = received.context("no backup was written")?;
+        let unit = unit_of(&self.at.kind_of(store).await.context("no backup was written")?);
+        let received = receive(&self.at, store, &mut draft, &self.file).await;
+        let Received { entries, size, copy } = received.context("no backup was written")?;
 
         // The office's copy may be older than the last backup, and the site may be lost.
         let existing = File::open(&self.file).ok().and_then(|file| head(&file));
@@ -211,6 +201,37 @@ impl Restore {
     }
 }
 
+/// Writes the backup of `store` to `out`, without its digest. Errors name `file`.
+pub(super) async fn receive(
+    at: &StoreArgs,
+    store: &ComponentId,
+    out: &mut dyn Write,
+    file: &Path,
+) -> Result<Received> {
+    let mut size = 0;
+    let mut entries = 0;
+    // It begins with the data, after any note about the source.
+    let mut progress = None;
+    let mut on_line = |line| {
+        match line {
+            DataLine::Value(Base64Bytes(part)) => {
+                out.write_all(&part).with_context(|| format!("can't write {}", file.display()))?;
+                size += part.len() as u64;
+                progress
+                    .get_or_insert_with(|| TransferProgress::new("received", None))
+                    .add(part.len());
+            }
+            DataLine::Entries(count) => entries = count,
+            _ => {}
+        }
+        Ok(true)
+    };
+
+    let copy =
+        at.ask(store, (BACKUP_STORE_QUESTION, &BackupQuery { raw: true }), &mut on_line).await?;
+    Ok(Received { entries, size, copy })
+}
+
 /// The store of the backup in `file`, if that is known to differ from `store`, which has this `id`.
 fn other_store(file: &File, store: &ComponentId, id: Option<&str>) -> Option<String> {
     let head = head(file)?;
@@ -248,11 +269,11 @@ fn is_newer(one: &Value, other: &Value, of_replica: bool) -> bool {
 
 /// The name of one entry in a backup of `store`.
 fn unit(app: Option<&App>, store: &ComponentId) -> &'static str {
-    app.and_then(|app| app.providers.get(&store.name)).map_or("key", unit_of)
+    app.and_then(|app| app.providers.get(&store.name)).map_or("key", |spec| unit_of(&spec.kind))
 }
 
-pub(super) fn unit_of(spec: &ProviderSpec) -> &'static str {
-    match &spec.kind {
+pub(super) fn unit_of(kind: &ProviderKind) -> &'static str {
+    match kind {
         kind if kind.is_sql() => "database",
         kind if kind.is_blob_store() => "object",
         _ => "key",

@@ -1,27 +1,30 @@
 //! `wattle store export`: the backup of a store, converted for other programs.
 
+mod extractor;
+
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufWriter, Read};
+use std::io::{BufWriter, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use futures::TryStreamExt as _;
-use futures::stream::BoxStream;
 use rusqlite::Connection;
-use serde_json::{Value, json};
+use serde_json::json;
 use wattle_contracts::id::ComponentId;
 use wattle_node_providers::sql::{APP_TABLES, drop_outbox};
-use wattle_node_stores::data_access::{BackupRecord, read_backup};
+use wattle_node_stores::data_access::read_backup;
 
-use super::backup::{Backup, folder_of};
+use self::extractor::DatabaseExtractor;
+use super::backup::{Backup, Received, folder_of, receive};
 use super::bytes;
 use super::formats::{ContentArgs, Format, csv, dump, entries_of, sqlite_file};
+use super::office_copy::marked;
 use super::scratch::Scratch;
-use crate::data_access::{StoreArgs, spec_of};
+use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
-use crate::site::declared_app;
+
+const NOT_EXPORTED: &str = "nothing was exported";
 
 #[derive(Args)]
 pub(crate) struct Export {
@@ -43,44 +46,45 @@ impl Export {
     pub(super) async fn run(self) -> Result<()> {
         let store = &self.store;
         let path = self.file.display();
-        let app = declared_app(&self.at.node.client()?, store).await?;
-        let spec = spec_of(app.as_ref(), store)?;
+        let kind = self.at.kind_of(store).await?;
         let format = match self.content.stated_format(&self.file) {
             Some(format) => format,
-            None if !spec.kind.is_sql() && !spec.kind.is_key_value() => Format::Backup,
+            None if !kind.is_sql() && !kind.is_key_value() => Format::Backup,
             None if self.file.extension().is_some() => bail!(
                 "the ending of {path} is unknown: use .sqlite, .sql, .csv or .backup, or add --format"
             ),
-            None if spec.kind.is_sql() => Format::Sqlite,
+            None if kind.is_sql() => Format::Sqlite,
             None => Format::Backup,
         };
-        self.content.check(format, store, spec)?;
+        self.content.check(format, store, &kind)?;
         self.check_file()?;
 
         let scratch = Scratch::new_in(folder_of(&self.file))?;
-        // A backup goes straight to its file, which an older copy from the office then does not replace.
-        let file =
-            if format == Format::Backup { self.file.clone() } else { scratch.file("backup") };
-        let backup = Backup { store: store.clone(), file, at: self.at.clone() };
-        let (mut outcome, _) = backup.write().await?;
-
-        let (details, amount) = if format == Format::Backup {
-            entries_of(&outcome, spec)
+        let (mut outcome, (details, amount)) = if format == Format::Backup {
+            // A backup goes straight to its file, which an older copy from the office then does not replace.
+            let backup =
+                Backup { store: store.clone(), file: self.file.clone(), at: self.at.clone() };
+            let (outcome, _) = backup.write().await?;
+            let entries = entries_of(&outcome, &kind);
+            (outcome, entries)
         } else {
-            let size =
-                outcome.get("bytes").and_then(Value::as_u64).context("the backup has no size")?;
-            let records = read_backup(File::open(&backup.file)?, size)?;
-            // Its space is free as soon as it has been read.
-            fs::remove_file(&backup.file)?;
+            let source = scratch.file("source");
             let draft = scratch.file("export");
-            let (count, unit) = if spec.kind.is_sql() {
-                let database = self.extract(records, &scratch.file("database")).await?;
-                self.convert(&database, format, &draft).context("nothing was exported")?
+            let (received, (count, unit)) = if kind.is_sql() {
+                let received = self.receive_database(&source).await?;
+                let database = sqlite_file::open(&source)?;
+                (received, self.convert(&database, format, &draft).context(NOT_EXPORTED)?)
             } else {
-                (csv::keys::write(records, self.content.raw, &draft).await?, "key")
+                let received = self.receive(&mut File::create(&source)?).await?;
+                let records = read_backup(File::open(&source)?, received.size)?;
+                (received, (csv::keys::write(records, self.content.raw, &draft).await?, "key"))
             };
+
+            // The disk need not write it any more.
+            fs::remove_file(source)?;
             self.keep(&draft).with_context(|| format!("can't write {path}"))?;
-            (json!({ format!("{unit}s"): count }), counted(count, unit))
+            let outcome = marked(json!({ "store": store }), received.copy.as_ref());
+            (outcome, (json!({ format!("{unit}s"): count }), counted(count, unit)))
         };
         let size = self.file.metadata()?.len();
 
@@ -117,27 +121,21 @@ impl Export {
         Ok(())
     }
 
-    /// Copies the chosen database out of a backup's `records` to the file `to`, and opens it.
-    async fn extract(
-        &self,
-        mut records: BoxStream<'static, Result<(BackupRecord, impl Read)>>,
-        to: &Path,
-    ) -> Result<Connection> {
+    async fn receive(&self, out: &mut dyn Write) -> Result<Received> {
+        receive(&self.at, &self.store, out, &self.file).await.context(NOT_EXPORTED)
+    }
+
+    /// Writes the chosen database to the file `to`.
+    async fn receive_database(&self, to: &Path) -> Result<Received> {
         let store = &self.store;
         let wanted = self.content.database();
-        let mut others = Vec::new();
-        while let Some((record, mut content)) = records.try_next().await? {
-            match record {
-                BackupRecord::Database(name) if name == wanted => {
-                    _ = io::copy(&mut content, &mut File::create(to)?)?
-                }
-                BackupRecord::Database(name) => others.push(name),
-                _ => {}
-            }
-        }
+        let mut extractor = DatabaseExtractor::new(wanted, File::create(to)?);
+        let received = self.receive(&mut extractor).await?;
 
-        let others = others.join(", ");
-        if !to.exists() {
+        let mut names = extractor.finish().context(NOT_EXPORTED)?;
+        let is_found = names.remove(wanted);
+        let others = Vec::from_iter(names).join(", ");
+        if !is_found {
             ensure!(!others.is_empty(), "`{store}` has no database yet");
             bail!("`{store}` has no database `{wanted}`; choose one with --database: {others}");
         }
@@ -146,7 +144,7 @@ impl Export {
                 "wattle: note: this is the database `{wanted}`; export the others with --database: {others}"
             );
         }
-        sqlite_file::open(to)
+        Ok(received)
     }
 
     /// Writes `database` to the file `to`. Returns the number of its rows or tables, and that noun.

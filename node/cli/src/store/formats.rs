@@ -18,7 +18,7 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde_json::{Value, json};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::SqlRequest;
-use wattle_contracts::record::ProviderSpec;
+use wattle_contracts::record::ProviderKind;
 
 use super::backup::{is_backup, unit_of};
 use crate::output::{counted, progress_bar};
@@ -110,9 +110,8 @@ impl ContentArgs {
         &self,
         format: Format,
         store: &ComponentId,
-        spec: &ProviderSpec,
+        kind: &ProviderKind,
     ) -> Result<()> {
-        let kind = &spec.kind;
         SqlRequest::check_name(self.database())?;
         ensure!(
             format == Format::Csv || !(self.raw || self.table.is_some()),
@@ -146,9 +145,9 @@ impl ContentArgs {
 }
 
 /// The number of entries in the `outcome` of a backup or a restore, as JSON and as text.
-pub(super) fn entries_of(outcome: &Value, spec: &ProviderSpec) -> (Value, String) {
+pub(super) fn entries_of(outcome: &Value, kind: &ProviderKind) -> (Value, String) {
     let count = outcome.get("entries").and_then(Value::as_u64).unwrap_or_default();
-    let unit = unit_of(spec);
+    let unit = unit_of(kind);
     (json!({ format!("{unit}s"): count }), counted(count, unit))
 }
 

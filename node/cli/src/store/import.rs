@@ -59,7 +59,7 @@ impl Import {
         let format = self.content.format_of(&self.file).with_context(|| self.refusal())?;
         let app = declared_app(&self.at.node.client()?, store).await?;
         let spec = spec_of(app.as_ref(), store)?;
-        self.content.check(format, store, spec)?;
+        self.content.check(format, store, &spec.kind)?;
         let is_database = matches!(format, Format::Sqlite | Format::Sql);
         ensure!(
             is_database || self.at_migration.is_none(),
@@ -115,7 +115,7 @@ impl Import {
             at: self.at.clone(),
         };
         let (outcome, _) = restore.fill(false).await?;
-        Ok(entries_of(&outcome, spec))
+        Ok(entries_of(&outcome, &spec.kind))
     }
 
     /// Imports CSV by way of the file `converted`, and returns the effect as JSON and as text.

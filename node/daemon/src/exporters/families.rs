@@ -1,5 +1,6 @@
 //! The metrics of a node: one list for `wattle metrics`, Prometheus and collectors.
 
+mod followers;
 mod replicas;
 mod sites;
 mod traffic;
@@ -12,10 +13,12 @@ use std::time::SystemTime;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot, Traffic};
+use wattle_node_api::FollowerInfo;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::system::resident_memory;
 use wattle_node_storage::state::KnownDamage;
+use wattle_node_stores::followers::Followers;
 use wattle_runtime::{LatencyHistogram, Measures};
 
 use self::replicas::ReplicaSample;
@@ -34,6 +37,7 @@ pub(crate) struct MetricSources {
     pub(crate) repeats: Arc<Repeats>,
     pub(crate) authorizer: Arc<CallAuthorizer>,
     pub(crate) providers: Arc<ProviderHost>,
+    pub(crate) followers: Arc<Followers>,
     pub(crate) telemetry: Telemetry,
 }
 
@@ -97,6 +101,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         components: components.collect(),
         sites: sources.snapshots.read(sites::samples),
         replicas: replicas::samples(&sources.providers, sources.state.published().closed_sites()),
+        followers: sources.followers.describe_active(),
     }
     .families()
 }
@@ -147,6 +152,7 @@ struct Counted {
     components: Vec<Component>,
     sites: Vec<SiteSample>,
     replicas: Vec<ReplicaSample>,
+    followers: Vec<FollowerInfo>,
 }
 
 struct Component {
@@ -196,6 +202,7 @@ impl Counted {
         all.extend(measured(&self.components));
         all.extend(sites::families(&self.sites));
         all.extend(replicas::families(&self.replicas));
+        all.extend(followers::families(&self.followers));
         all
     }
 }
@@ -399,6 +406,7 @@ pub(super) mod tests {
             components: vec![Component { id, since: SystemTime::now(), running: 1, measures }],
             sites: Vec::new(),
             replicas: Vec::new(),
+            followers: Vec::new(),
         }
         .families()
     }

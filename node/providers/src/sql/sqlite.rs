@@ -38,7 +38,7 @@ use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_node_storage::state::StoreGate;
 
-pub(super) use self::applied::AppliedDatabases;
+pub(super) use self::applied::{AppliedDatabases, applied_files};
 pub(super) use self::check::{check, count_rows, is_database, repair};
 use self::connection::Guarded;
 pub use self::copy::open as open_file;

@@ -25,7 +25,7 @@ use wattle_node_providers::sql::{self, Databases};
 use super::keyvalue::MAX_SUGGESTIONS;
 use super::store_backup::format::{DataOrigin, Record, Writer};
 use super::store_backup::{ALL_PARTS, lines_of, read_records};
-use super::{DataAccess, channel_response, invalid};
+use super::{DataAccess, backup_response, channel_response, invalid};
 use crate::followers::Past;
 use crate::office_copies::{About, Draft, Generation};
 use crate::replicas::ReplicaData;
@@ -227,22 +227,25 @@ impl DataAccess {
     ) -> Result<BodyStream, CallError> {
         self.admit_to_copy(question, &copy, ALL_PARTS, "backup")?;
         let access = self.clone();
-        Ok(channel_response(lines_of(move |out| async move {
-            if let CopyData::Past(past) = &copy.data {
-                return access.back_up_past(past, out).await.map(Some);
-            }
-            let (copy, _scratch) = access.open_copy(copy).await?;
-            let copy = verified(copy).await?;
-            let mut out = Writer::new(out);
-            out.head(&copy.head()).await?;
-            let Generation { about, records, .. } = copy;
-            let mut data = records.data();
-            while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
-                out.write(&part).await?;
-            }
-            out.flush().await?;
-            Ok(Some(DataLine::Entries(about.entries)))
-        })))
+        Ok(backup_response(
+            question,
+            lines_of(move |out| async move {
+                if let CopyData::Past(past) = &copy.data {
+                    return access.back_up_past(past, out).await.map(Some);
+                }
+                let (copy, _scratch) = access.open_copy(copy).await?;
+                let copy = verified(copy).await?;
+                let mut out = Writer::new(out);
+                out.head(&copy.head()).await?;
+                let Generation { about, records, .. } = copy;
+                let mut data = records.data();
+                while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
+                    out.write(&part).await?;
+                }
+                out.flush().await?;
+                Ok(Some(DataLine::Entries(about.entries)))
+            }),
+        ))
     }
 }
 

@@ -1,18 +1,19 @@
 //! An operator's reads of an earlier state of a store, which is restored from its history for each of them.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
 use futures::{TryStreamExt as _, future};
 use tokio::sync::mpsc::Sender;
+use tokio::task::spawn_blocking;
+use wattle_contracts::record::ProviderKind;
 use wattle_contracts::store_identity::{Epoch, StoreId};
-use wattle_node_api::{Base64Bytes, DataLine};
+use wattle_node_api::DataLine;
 use wattle_node_local::timestamp;
+use wattle_node_providers::sql;
 
 use super::DataAccess;
-use super::store_backup::format::{DataOrigin, Head, Record, VERSION, Writer};
+use super::store_backup::format::{DataOrigin, Head, Record, Section, VERSION, Writer};
 use crate::followers::{Past, Restored};
 use crate::replicas::DataPlace;
-
-const DISCONNECTED: &str = "the operator has disconnected";
 
 impl DataAccess {
     /// Sends the backup of `past`, and returns the line with its number of entries.
@@ -51,35 +52,45 @@ impl DataAccess {
         restored: &Restored,
         out: Sender<DataLine>,
     ) -> Result<DataLine> {
-        if let Some(snapshot) = restored.snapshot()? {
-            let mut data = snapshot.clone().data();
-            while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
-                out.send(DataLine::Value(Base64Bytes(part.into())))
-                    .await
-                    .ok()
-                    .context(DISCONNECTED)?;
-            }
-            let count = |count, (record, _)| {
-                future::ok(count + u64::from(!matches!(record, Record::Container(_))))
+        let out = Writer::new(out);
+        let count = if let Some(snapshot) = restored.snapshot()? {
+            send_snapshot(snapshot, out).await?
+        } else if ProviderKind::embedded(past.contract()).is_some_and(|kind| kind.is_sql()) {
+            send_databases(restored, out).await?
+        } else {
+            // Keys that have expired since were still there.
+            let place = DataPlace {
+                tables: restored.place.tables.reading_at(past.time),
+                folder: restored.place.folder.clone(),
             };
-            return snapshot.records().try_fold(0u64, count).await.map(DataLine::Entries);
-        }
-
-        // Keys that have expired since were still there.
-        let place = DataPlace {
-            tables: restored.place.tables.reading_at(past.time),
-            folder: restored.place.folder.clone(),
+            self.dump_replica(&past.instance().store, past.contract(), place, out).await?
         };
-        let mut lines = self.records_of_replica(&past.instance().store, past.contract(), place);
-        loop {
-            match lines.recv().await {
-                Some(line @ DataLine::Value(_)) => {
-                    out.send(line).await.ok().context(DISCONNECTED)?
-                }
-                Some(line @ DataLine::Entries(_)) => return Ok(line),
-                Some(DataLine::Failed(why)) => bail!(why),
-                _ => bail!("the reading of the restored data was interrupted"),
-            }
-        }
+        Ok(DataLine::Entries(count))
     }
+}
+
+async fn send_snapshot(snapshot: Section, mut out: Writer) -> Result<u64> {
+    let mut data = snapshot.clone().data();
+    while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
+        out.write(&part).await?;
+    }
+    out.flush().await?;
+
+    let count =
+        |count, (record, _)| future::ok(count + u64::from(!matches!(record, Record::Container(_))));
+    snapshot.records().try_fold(0u64, count).await
+}
+
+/// Unlike a store's databases, these don't change, so they need no copy.
+async fn send_databases(restored: &Restored, mut out: Writer) -> Result<u64> {
+    let folder = restored.place.folder.clone();
+    let files = spawn_blocking(move || sql::applied_files(&folder)).await??;
+
+    let count = files.len() as u64;
+    for file in files {
+        let data = Box::pin(file.parts.map_err(|error| format!("{error:#}")));
+        out.record(Record::Database(file.name), file.size, data).await?;
+    }
+    out.flush().await?;
+    Ok(count)
 }

@@ -35,7 +35,7 @@ use wattle_node_storage::state::KeySnapshot;
 use self::format::{DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
-use super::{DataAccess, channel_response, invalid, response};
+use super::{DataAccess, backup_response, invalid, response};
 use crate::ProviderAccess;
 use crate::keys::KeyStore;
 use crate::replicas::{DataPlace, LocalReplica};
@@ -84,20 +84,23 @@ impl DataAccess {
         let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
         self.admit(question, ALL_PARTS, "backup".into())?;
         let origin = self.origin_of(&store.id);
-        Ok(channel_response(lines_of(move |out| async move {
-            let (contract, taken_at) =
-                (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
-            let mut out = Writer::new(out);
-            out.head(&Head {
-                version: VERSION,
-                contract,
-                store: store.id.clone(),
-                taken_at,
-                origin,
-            })
-            .await?;
-            Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out).await?)))
-        })))
+        Ok(backup_response(
+            question,
+            lines_of(move |out| async move {
+                let (contract, taken_at) =
+                    (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
+                let mut out = Writer::new(out);
+                out.head(&Head {
+                    version: VERSION,
+                    contract,
+                    store: store.id.clone(),
+                    taken_at,
+                    origin,
+                })
+                .await?;
+                Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out).await?)))
+            }),
+        ))
     }
 
     /// The identity of this node's data of `store`, if that is an embedded store.
@@ -138,6 +141,17 @@ impl DataAccess {
         data: DataPlace,
     ) -> mpsc::Receiver<DataLine> {
         self.records(self.store(storage, contract, Access::Replica(data)))
+    }
+
+    /// Writes those records to `out`, and returns the number of keys, databases or objects.
+    pub(super) async fn dump_replica(
+        &self,
+        storage: &ComponentId,
+        contract: &str,
+        data: DataPlace,
+        out: Writer,
+    ) -> Result<u64> {
+        dump::dump(&self.store(storage, contract, Access::Replica(data)), &self.uploads, out).await
     }
 
     fn records(&self, store: ServedStore) -> mpsc::Receiver<DataLine> {

@@ -2,17 +2,15 @@
 //!
 //! An object is a segment in the wire format, compressed with zstd, followed by the XXH3 checksum of that.
 
-use std::collections::BTreeSet;
-use std::io::Read as _;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future, stream};
 use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
 use wattle_mesh_core::following::{
-    Catalog, Content, Point, Progress, Run, RunId, Segment, SegmentName,
+    Catalog, Content, Faults, Point, Progress, Run, RunId, Segment, SegmentName,
 };
 use wattle_node_local::timestamp;
 use wattle_node_providers::blobstore::{Containers, PAGE};
@@ -30,6 +28,9 @@ const MAX_JOINED_BYTES: usize = 256 << 10;
 /// The number of reads after which an error in an object's data counts as damage, and not as a broken connection.
 const READ_ATTEMPTS: usize = 3;
 
+/// The number of segments that a restore reads at once.
+const CONCURRENT_READS: usize = 2;
+
 /// A segment that can't be used.
 #[derive(Debug, thiserror::Error)]
 #[error("its segment with the data up to {} is damaged or missing", timestamp::rfc3339(.0.end))]
@@ -40,9 +41,7 @@ pub(super) struct Archive {
     container: String,
     writer: u64,
     catalog: Catalog,
-    damaged: BTreeSet<SegmentName>,
-    /// A run whose changes don't fit its base, so that it must not be continued.
-    unfit: Option<RunId>,
+    faults: Faults,
     /// The end of the current run, and that of the newest whole one.
     progress: Option<Progress>,
     head: Option<Point>,
@@ -52,14 +51,18 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    pub(super) fn new(containers: Arc<dyn Containers>, container: String, writer: u64) -> Self {
+    pub(super) fn new(
+        containers: Arc<dyn Containers>,
+        container: String,
+        writer: u64,
+        faults: Faults,
+    ) -> Self {
         Self {
             containers,
             container,
             writer,
             catalog: Catalog::default(),
-            damaged: BTreeSet::new(),
-            unfit: None,
+            faults,
             progress: None,
             head: None,
             latest: None,
@@ -74,6 +77,10 @@ impl Archive {
 
     pub(super) fn catalog(&self) -> &Catalog {
         &self.catalog
+    }
+
+    pub(super) fn faults(&self) -> &Faults {
+        &self.faults
     }
 
     /// The place at which it continues.
@@ -94,7 +101,7 @@ impl Archive {
     /// Lists the objects, unless they are known.
     pub(super) async fn load(&mut self) -> Result<()> {
         while !self.is_loaded {
-            self.catalog = Catalog::new(self.writer, self.list().await?, &self.damaged);
+            self.catalog = Catalog::new(self.writer, self.list().await?, &self.faults.names());
             match self.read_ends().await {
                 Ok(()) => self.is_loaded = true,
                 Err(error) if error.is::<LostSegment>() => {}
@@ -108,12 +115,6 @@ impl Archive {
     pub(super) async fn relist(&mut self) -> Result<()> {
         self.is_loaded = false;
         self.load().await
-    }
-
-    /// The same, with another chance for those that were damaged, which it returns.
-    pub(super) async fn reload(&mut self) -> Result<BTreeSet<SegmentName>> {
-        let damaged = std::mem::take(&mut self.damaged);
-        self.relist().await.map(|()| damaged)
     }
 
     /// Adds the part of `segment` that continues the archive, or begins a run with it. Returns whether it had anything new.
@@ -165,7 +166,7 @@ impl Archive {
     /// The segment that another follower wants, if this archive has it.
     pub(super) async fn next(&mut self, want: &Want) -> Result<Option<Segment>> {
         let place = match want {
-            Want::Nothing => return Ok(None),
+            Want::Nothing | Want::Former(_) => return Ok(None),
             Want::Base => {
                 let run = self.catalog.newest_whole().filter(|_| self.head.is_some());
                 let Some(first) = run.and_then(|run| run.base.first().copied()) else {
@@ -195,25 +196,36 @@ impl Archive {
 
     /// Reads a segment. It fails with [`LostSegment`] unless another attempt may succeed.
     pub(super) async fn read(&mut self, name: SegmentName) -> Result<Segment> {
-        let parts = self.download(name).await.context("its archive can't be read")?;
-        let is_named = |segment: &Segment| {
-            SegmentName::new(name.run, segment, name.received)
-                == Some(SegmentName { bytes: 0, ..name })
-        };
-        let segment = spawn_blocking(move || unpack(&parts.concat())).await?;
-        segment.filter(is_named).ok_or_else(|| self.lose(name).into())
+        let segment = fetch(&*self.containers, &self.container, name).await?;
+        segment.ok_or_else(|| self.lose(name).into())
     }
 
-    /// Notes that the segment `name` is unusable.
+    /// Reads segments in order, each while the caller works on the previous one. `None` is one to [lose](Self::lose).
+    pub(super) fn read_ahead(
+        &self,
+        names: Vec<SegmentName>,
+    ) -> BoxStream<'static, Result<(SegmentName, Option<Segment>)>> {
+        let containers = Arc::clone(&self.containers);
+        let container = self.container.clone();
+        let reads = stream::iter(names).map(move |name| {
+            let containers = Arc::clone(&containers);
+            let container = container.clone();
+            let task = tokio::spawn(async move { fetch(&*containers, &container, name).await });
+            task.map(move |outcome| anyhow::Ok((name, outcome??)))
+        });
+        reads.buffered(CONCURRENT_READS).boxed()
+    }
+
+    /// Notes that the segment `name` is damaged or missing.
     pub(super) fn lose(&mut self, name: SegmentName) -> LostSegment {
-        self.damaged.insert(name);
-        self.is_loaded = false;
+        self.change_faults(|faults| faults.note_damaged(name));
         LostSegment(name)
     }
 
-    /// Notes that the changes of `run` don't fit its base.
-    pub(super) fn give_up(&mut self, run: RunId) {
-        self.unfit = self.unfit.max(Some(run));
+    /// Changes the known faults, and with them the restorable periods.
+    pub(super) fn change_faults(&mut self, change: impl FnOnce(&mut Faults)) {
+        change(&mut self.faults);
+        self.catalog = self.catalog.with_damage(&self.faults.names());
         self.is_loaded = false;
     }
 
@@ -221,7 +233,6 @@ impl Archive {
     pub(super) async fn write(
         &mut self,
         run: RunId,
-
         segment: Segment,
         received: u64,
     ) -> Result<SegmentName> {
@@ -251,7 +262,7 @@ impl Archive {
                 .delete(&self.container, &objects)
                 .await
                 .context("its old segments can't be deleted")?;
-            self.damaged.retain(|name| !some.contains(name));
+            self.faults.forget(|name| some.contains(name));
         }
         Ok(())
     }
@@ -261,24 +272,6 @@ impl Archive {
         let mut names = self.list().await?;
         names.retain(|name| name.run.writer == self.writer);
         self.delete(&names).await
-    }
-
-    /// The parts of an object; none if it is damaged or missing.
-    async fn download(&self, name: SegmentName) -> Result<Vec<Bytes>, BackendError> {
-        for _ in 0..READ_ATTEMPTS {
-            let data = match self
-                .containers
-                .read(&self.container, &name.to_string(), (0, name.bytes))
-                .await
-            {
-                Err(BackendError::NotFound(_) | BackendError::Damaged(_)) => break,
-                found => found?.1,
-            };
-            if let Ok(parts) = data.try_collect().await {
-                return Ok(parts);
-            }
-        }
-        Ok(Vec::new())
     }
 
     async fn list(&self) -> Result<Vec<SegmentName>> {
@@ -299,7 +292,7 @@ impl Archive {
 
     async fn read_ends(&mut self) -> Result<()> {
         let last = |run: Option<&Run>| {
-            run.filter(|run| Some(run.id) != self.unfit && !run.has_lost_base())?.last().copied()
+            run.filter(|run| !self.faults.is_unfit(run) && !run.has_lost_base())?.last().copied()
         };
         let current = last(self.catalog.current());
         let whole = last(self.catalog.newest_whole());
@@ -315,6 +308,44 @@ impl Archive {
         let Some(name) = name else { return Ok(None) };
         Ok(self.read(name).await?.end())
     }
+}
+
+/// Reads a segment; `None` if it is damaged or missing.
+async fn fetch(
+    containers: &dyn Containers,
+    container: &str,
+    name: SegmentName,
+) -> Result<Option<Segment>> {
+    let object =
+        download(containers, container, name).await.context("its archive can't be read")?;
+    let is_named = |segment: &Segment| {
+        SegmentName::new(name.run, segment, name.received) == Some(SegmentName { bytes: 0, ..name })
+    };
+    Ok(spawn_blocking(move || unpack(object)).await?.filter(is_named))
+}
+
+/// The bytes of an object; none if it is damaged or missing.
+async fn download(
+    containers: &dyn Containers,
+    container: &str,
+    name: SegmentName,
+) -> Result<Vec<u8>, BackendError> {
+    for _ in 0..READ_ATTEMPTS {
+        let data = match containers.read(container, &name.to_string(), (0, name.bytes)).await {
+            Err(BackendError::NotFound(_) | BackendError::Damaged(_)) => break,
+            found => found?.1,
+        };
+
+        let mut object = Vec::with_capacity(name.bytes.min(MAX_SEGMENT_BYTES as u64) as usize);
+        let read = data.try_for_each(|part| {
+            object.extend_from_slice(&part);
+            future::ok(())
+        });
+        if read.await.is_ok() {
+            return Ok(object);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// Whether `segment`, which continues `run`, has data or a later time.
@@ -337,14 +368,14 @@ fn pack(segment: &Segment) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn unpack(object: &[u8]) -> Option<Segment> {
+fn unpack(object: Vec<u8>) -> Option<Segment> {
     let (compressed, _) =
         object.split_last_chunk().filter(|(bytes, sum)| xxh3_64(bytes).to_be_bytes() == **sum)?;
-    let mut bytes = Vec::new();
-    zstd::Decoder::with_buffer(compressed)
-        .ok()?
-        .take(MAX_SEGMENT_BYTES as u64)
-        .read_to_end(&mut bytes)
-        .ok()?;
+    let size = zstd::zstd_safe::get_frame_content_size(compressed).ok()??;
+    let bytes =
+        zstd::bulk::decompress(compressed, size.min(MAX_SEGMENT_BYTES as u64) as usize).ok()?;
+
+    // Decoding makes another copy.
+    drop(object);
     wire::decode_large(&bytes).ok()
 }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::following::{Period, Point, Purpose, SegmentName};
+use wattle_mesh_core::following::{Faults, Period, Point, Purpose, SegmentName};
 use wattle_node_base::lock;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_providers::backends::Service;
@@ -41,6 +41,8 @@ pub(super) struct Identity {
 struct Note {
     id: Identity,
     verified: Option<u64>,
+    #[serde(default)]
+    faults: Faults,
 }
 
 pub(super) struct Follower {
@@ -68,6 +70,9 @@ pub(super) struct Status {
     /// The last segment of its newest whole run, and the state after that.
     pub(super) newest: Option<(SegmentName, Point)>,
     pub(super) bytes: u64,
+    pub(super) faults: Faults,
+    /// Whether its current run can't be continued, since its changes don't fit.
+    pub(super) is_unfit: bool,
     /// The node whose news it waits for.
     pub(super) source: Option<NodeId>,
     /// Whether its last round has found no such node.
@@ -117,10 +122,13 @@ impl Follower {
 
     /// The follower in `folder`. One with a damaged note is found again when its store is declared.
     pub(super) fn load(folder: PathBuf) -> Option<Self> {
-        let Note { id, verified } =
+        let Note { id, verified, faults } =
             serde_json::from_slice(&fs::read(folder.join(NOTE)).ok()?).ok()?;
         let follower = Self::new(id, folder);
-        follower.with(|status| status.verified = verified);
+        follower.with(|status| {
+            status.verified = verified;
+            status.faults = faults;
+        });
         Some(follower)
     }
 
@@ -133,6 +141,7 @@ impl Follower {
         let note = serde_json::to_vec(&Note {
             id: self.id.clone(),
             verified: self.with(|it| it.verified),
+            faults: self.with(|it| it.faults.clone()),
         })?;
         let folder = self.folder.clone();
         let write = move || {
@@ -169,7 +178,9 @@ impl Followers {
                     None => (String::new(), 0),
                 };
                 let container = format!("wattle-{}", follower.id.digest(&scope));
-                *slot = Some(Archive::new(self.containers(follower).await?, container, writer));
+                let faults = follower.with(|status| status.faults.clone());
+                *slot =
+                    Some(Archive::new(self.containers(follower).await?, container, writer, faults));
             }
         }
 
@@ -177,6 +188,12 @@ impl Followers {
             MutexGuard::try_map(slot, Option::as_mut).ok().context("it is not open")?;
         archive.load().await?;
         Ok(LockedArchive { archive, follower })
+    }
+
+    /// Writes the note of `follower`, unless that was deleted.
+    pub(super) async fn save(&self, follower: &Follower) -> Result<()> {
+        let _archive = self.archive(follower).await?;
+        follower.save().await
     }
 
     async fn containers(&self, follower: &Follower) -> Result<Arc<dyn Containers>> {
@@ -219,6 +236,8 @@ impl Drop for LockedArchive<'_> {
             status.periods = catalog.periods();
             status.newest = self.archive.latest();
             status.is_listed = true;
+            status.faults.clone_from(self.archive.faults());
+            status.is_unfit = catalog.current().is_some_and(|run| status.faults.is_unfit(run));
             status.bytes = catalog.names().map(|name| name.bytes).sum();
         });
     }

@@ -71,26 +71,25 @@ impl FollowerHost {
     }
 
     /// The followers that may use this node as their source, and were not told yet. They count as told from now on.
-    fn untold(&self, instance: &StoreInstance) -> Vec<NodeId> {
+    fn untold(&self, instance: &StoreInstance) -> BTreeSet<NodeId> {
         let state = &self.data.state;
         let view = state.view().unwrap_or_default();
         let cell = state.cell();
         let is_leader =
             self.data.providers.replicas().source_role(instance) == Some(SourceRole::Leader);
-        let mut nodes: Vec<_> = view
-            .alive()
-            .filter(|node| is_leader || node.cell == cell)
-            .map(|node| node.id)
-            .collect();
-        nodes.retain(|node| {
-            Purpose::ALL.iter().any(|purpose| self.may_follow(*node, *purpose, instance))
-        });
 
-        let mut all = lock(&self.news().told);
-        let told =
-            all.insert(instance.clone(), nodes.iter().copied().collect()).unwrap_or_default();
-        nodes.retain(|node| !told.contains(node));
-        nodes
+        let desired = self.data.refresher.fresh_desired_state();
+        let mut nodes = BTreeSet::new();
+        for purpose in Purpose::ALL {
+            let Some(spec) = purpose.declaration(&desired, &instance.store) else { continue };
+            let in_reach = view.alive().filter(|node| is_leader || node.cell == cell);
+            let selected =
+                in_reach.filter(|node| purpose.selects(spec, instance, &node.about.labels));
+            nodes.extend(selected.map(|node| node.id).filter(|node| !state.is_gone(*node)));
+        }
+
+        let told = lock(&self.news().told).insert(instance.clone(), nodes.clone());
+        &nodes - &told.unwrap_or_default()
     }
 
     async fn tell(self: Arc<Self>, node: NodeId, instance: StoreInstance) {

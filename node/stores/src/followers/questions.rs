@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 use wattle_contracts::call::{CallError, ErrorKind};
@@ -121,11 +121,38 @@ impl Followers {
             let (run, index) = locate(&mut archive, past.time).await?;
             self.restore(&follower.id, &mut archive, &run, index).await
         };
-        Box::pin(restored).await.map_err(|error| {
+        let outcome = Box::pin(restored).await;
+        if outcome.is_err() {
             // A source may still have what is lost.
             follower.wake.notify_one();
-            error.context(format!("the history of {} can't be restored", past.instance()))
-        })
+            _ = self.save(follower).await;
+        }
+        outcome.with_context(|| format!("the history of {} can't be restored", past.instance()))
+    }
+
+    /// The state of each follower that should get further changes.
+    pub fn describe_active(&self) -> Vec<FollowerInfo> {
+        self.all()
+            .iter()
+            .map(|follower| self.describe(follower))
+            .filter(|info| info.active)
+            .collect()
+    }
+
+    fn describe(&self, follower: &Follower) -> FollowerInfo {
+        let status = follower.with(|status| status.clone());
+        FollowerInfo {
+            instance: follower.id.instance.clone(),
+            kind: follower.id.purpose,
+            to: follower.id.to.clone(),
+            active: self.is_active(follower),
+            periods: status.periods,
+            bytes: status.bytes,
+            verified_ms: status.verified,
+            problem: status.upkeep_problem.or(status.problem),
+            failure: None,
+            found: None,
+        }
     }
 }
 
@@ -170,18 +197,10 @@ impl FollowerHost {
             FollowerAction::Delete => self.delete(&follower).await.map(|()| None),
         };
 
-        let status = follower.with(|status| status.clone());
         FollowerInfo {
-            instance: follower.id.instance.clone(),
-            kind: follower.id.purpose,
-            to: follower.id.to.clone(),
-            active: self.followers.is_active(&follower),
-            periods: status.periods,
-            bytes: status.bytes,
-            verified_ms: status.verified,
-            problem: status.upkeep_problem.or(status.problem),
             failure: outcome.as_ref().err().map(|error| format!("{error:#}")),
             found: outcome.ok().flatten(),
+            ..self.followers.describe(&follower)
         }
     }
 
@@ -202,6 +221,7 @@ impl FollowerHost {
         let taken_ms = run.period().map_or(time, |period| period.to_ms.min(time));
         Ok(PastState {
             name: Past { follower: Arc::clone(follower), time: taken_ms }.name()?,
+            contract: follower.id.contract.clone(),
             taken_ms,
         })
     }

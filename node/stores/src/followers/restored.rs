@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
-use wattle_mesh_core::following::{Content, Point, Progress, Run, RunId, SegmentName};
+use wattle_mesh_core::following::{Content, Point, Progress, Run, RunId, Segment, SegmentName};
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::replication::Machine;
@@ -21,8 +22,7 @@ use super::follower::Identity;
 use crate::data_access::Section;
 use crate::replicas::DataPlace;
 
-/// The size of the effects that are applied at once, in bytes.
-const BATCH_BYTES: usize = 2 << 20;
+const NOT_APPLIED: &str = "its changes can't be applied";
 
 /// The data of a store at one point of a run. Dropping it deletes the files.
 pub(crate) struct Restored {
@@ -34,9 +34,6 @@ pub(crate) struct Restored {
     /// The records of a snapshot, which take the place of the other data.
     snapshot: Option<Arc<File>>,
     progress: Progress,
-    /// The effects up to `progress` that are not applied yet.
-    batch: Vec<(u64, Bytes)>,
-    batch_bytes: usize,
     scratch: TempDir,
 }
 
@@ -54,6 +51,7 @@ impl Followers {
         make_private_folder(&place.folder)?;
         let machine = place.machine(&id.contract, &id.instance.store)?;
         machine.open(false).await?;
+        machine.make_temporary();
         let snapshot =
             run.is_snapshot().then(|| tempfile::tempfile_in(scratch.path())).transpose()?;
 
@@ -64,13 +62,9 @@ impl Followers {
             is_intact: true,
             snapshot: snapshot.map(Arc::new),
             progress: Progress::default(),
-            batch: Vec::new(),
-            batch_bytes: 0,
             scratch,
         };
-        for name in &run.base {
-            restored.replay(archive, *name, index).await?;
-        }
+        restored.replay_all(archive, run.base.clone(), index).await?;
         restored.advance(archive, run, index).await?;
         Ok(restored)
     }
@@ -99,17 +93,45 @@ impl Restored {
         run: &Run,
         index: u64,
     ) -> Result<()> {
+        let mut reached = self.point().index;
+        let mut names = Vec::new();
         for name in &run.changes {
-            if self.point().index < name.index.min(index) {
-                self.replay(archive, *name, index).await?;
+            if reached < name.index.min(index) {
+                names.push(*name);
+                reached = name.index;
             }
         }
+
+        self.replay_all(archive, names, index).await?;
         ensure!(self.progress.is_whole(), "its first copy of the data is not complete");
-        self.apply(archive).await
+        Ok(())
     }
 
-    async fn replay(&mut self, archive: &mut Archive, name: SegmentName, index: u64) -> Result<()> {
-        let segment = archive.read(name).await?;
+    async fn replay_all(
+        &mut self,
+        archive: &mut Archive,
+        names: Vec<SegmentName>,
+        index: u64,
+    ) -> Result<()> {
+        let mut segments = archive.read_ahead(names);
+        while let Some((name, segment)) = segments.try_next().await? {
+            let segment = segment.ok_or_else(|| archive.lose(name))?;
+            let outcome = self.replay(archive, name, segment, index).await;
+            if outcome.as_ref().is_err_and(is_unfit) {
+                archive.change_faults(|faults| faults.note_unfit(name));
+            }
+            outcome?;
+        }
+        Ok(())
+    }
+
+    async fn replay(
+        &mut self,
+        archive: &mut Archive,
+        name: SegmentName,
+        segment: Segment,
+        index: u64,
+    ) -> Result<()> {
         if segment.from.is_start() {
             self.progress.clone_from(&segment.from);
         }
@@ -120,37 +142,28 @@ impl Restored {
 
         let was_whole = self.progress.is_whole();
         self.progress = rest.end().ok_or_else(|| archive.lose(name))?;
-        match rest.content {
-            Content::Piece { effect, .. } => self.queue(0, effect),
+        let effects = match rest.content {
+            Content::Piece { effect, .. } => vec![(0, effect)],
             Content::Changes { changes, .. } => {
-                changes.into_iter().for_each(|it| self.queue(it.point.index, it.effect))
+                changes.into_iter().map(|change| (change.point.index, change.effect)).collect()
             }
-        }
+        };
+        self.apply(effects).await?;
 
-        if !was_whole || self.batch_bytes >= BATCH_BYTES {
-            self.apply(archive).await?;
-        }
         if !was_whole && self.progress.is_whole() {
             // From here on, each change is checked against the data that it was made for.
-            let outcome = self.machine.caught_up().await;
-            self.judge(archive, outcome)?;
+            self.machine.caught_up().await.context(NOT_APPLIED)?;
         }
         Ok(())
     }
 
-    fn queue(&mut self, index: u64, effect: Bytes) {
-        if !effect.is_empty() {
-            self.batch_bytes += effect.len();
-            self.batch.push((index, effect));
-        }
-    }
-
-    async fn apply(&mut self, archive: &mut Archive) -> Result<()> {
-        let effects = std::mem::take(&mut self.batch);
+    async fn apply(&self, mut effects: Vec<(u64, Bytes)>) -> Result<()> {
+        effects.retain(|(_, effect)| !effect.is_empty());
         if effects.is_empty() {
             return Ok(());
         }
-        let bytes = std::mem::take(&mut self.batch_bytes) as u64;
+
+        let bytes: u64 = effects.iter().map(|(_, effect)| effect.len() as u64).sum();
         let room = Reserve::of(self.scratch.path()).left_for_transient();
         ensure!(
             room.is_none_or(|room| bytes <= room),
@@ -161,17 +174,14 @@ impl Restored {
             let write = move || effects.iter().try_for_each(|(_, piece)| (&*file).write_all(piece));
             return Ok(spawn_blocking(write).await??);
         }
-        let outcome = self.machine.apply(effects).await;
-        self.judge(archive, outcome)
+        self.machine.apply(effects).await.context(NOT_APPLIED)
     }
+}
 
-    fn judge(&self, archive: &mut Archive, outcome: Result<(), BackendError>) -> Result<()> {
-        if let Err(
-            BackendError::Mismatch(_) | BackendError::Damaged(_) | BackendError::Protocol(_),
-        ) = outcome
-        {
-            archive.give_up(self.run);
-        }
-        outcome.context("its changes can't be applied")
-    }
+/// Whether the cause of `error` is in the effects, so that another attempt would fail too.
+fn is_unfit(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(BackendError::Mismatch(_) | BackendError::Damaged(_) | BackendError::Protocol(_))
+    )
 }

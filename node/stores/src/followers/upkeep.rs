@@ -10,7 +10,7 @@ use wattle_node_local::timestamp;
 use wattle_node_providers::replication::Piece;
 
 use super::FollowerHost;
-use super::archive::{Archive, LostSegment};
+use super::archive::Archive;
 use super::follower::Follower;
 use super::protocol::LOCAL_SEGMENT_BYTES;
 
@@ -66,25 +66,29 @@ impl FollowerHost {
             status.upkeep_problem = problem;
         });
 
-        // The lock keeps the note of a deleted follower from being written again.
-        let _archive = self.followers.archive(follower).await?;
-        outcome.and(follower.save().await)
+        outcome.and(self.followers.save(follower).await)
     }
 
     async fn try_restore(&self, follower: &Follower) -> Result<()> {
         let mut archive = self.followers.archive(follower).await?;
-        let known = archive.reload().await?;
+        archive.relist().await?;
+
+        // A fault that nothing can mend fails one trial. After that, it is a gap.
+        let mut outcome = Ok(());
+        for run in archive.faults().doubted_runs(archive.catalog()) {
+            let known = archive.faults().clone();
+            match self.try_run(follower, &mut archive, &run).await {
+                Ok(()) => archive.change_faults(|faults| faults.forget(|name| name.run == run.id)),
+                Err(error) if *archive.faults() != known => outcome = Err(error),
+                Err(_) => {}
+            }
+        }
+        archive.load().await?;
+
         let catalog = archive.catalog().clone();
         let current = catalog.current();
-
-        let mut outcome = Ok(());
         for run in catalog.whole_runs().filter(|run| catalog.owns(run)) {
-            let tried = self.try_run(follower, &mut archive, run).await;
-            // Damage that nothing can mend fails one trial. After that, it is a gap.
-            let lost = tried.as_ref().err().and_then(|error| error.downcast_ref::<LostSegment>());
-            if Some(run) == current || lost.is_none_or(|lost| !known.contains(&lost.0)) {
-                outcome = tried.and(outcome);
-            }
+            outcome = self.try_run(follower, &mut archive, run).await.and(outcome);
         }
         outcome?;
         if let Some(next) = current.and_then(|run| run.unreachable.first()) {
@@ -103,8 +107,11 @@ impl FollowerHost {
 
     async fn try_run(&self, follower: &Follower, archive: &mut Archive, run: &Run) -> Result<()> {
         let restored = self.followers.restore(&follower.id, archive, run, u64::MAX).await?;
-        if !restored.machine.damaged_extents(Arc::new(|| false)).await?.is_empty() {
-            archive.give_up(run.id);
+        if let Some(first) = run.base.first()
+            && !restored.machine.damaged_extents(Arc::new(|| false)).await?.is_empty()
+        {
+            // No single change was refused, so none of its states is known to be right.
+            archive.change_faults(|faults| faults.note_unfit(*first));
             bail!("the restored data differs from its checksums");
         }
         Ok(())

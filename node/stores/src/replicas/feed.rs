@@ -109,6 +109,8 @@ impl ReplicaHost {
 
     /// Drops the changes that no follower can need any more.
     pub(crate) async fn expire_journals(&self) {
+        self.expire_former_journals().await;
+
         let desired = self.state.published();
         for group in self.all() {
             let declared = |purpose: Purpose| purpose.declaration(&desired, &group.instance.store);
@@ -164,6 +166,13 @@ impl ReplicaHost {
         work: &Work,
     ) -> io::Result<()> {
         let Some(end) = journal.end() else { return Ok(()) };
+        if group.with(|shared| matches!(shared.standing, Standing::Leaving { .. }))
+            && !self.is_deleted(&group.instance)
+        {
+            let folder = self.former_journal(&group.instance);
+            journal.or_clear(move |it| it.move_to(&folder)).await;
+        }
+
         let (last_effect, lineage) =
             group.with(|shared| (shared.last_effect, shared.status.as_ref().map(|it| it.lineage)));
 

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bytes::{Buf as _, BufMut as _};
 use tokio::sync::OwnedMutexGuard;
@@ -102,7 +102,7 @@ impl LockedJournal {
 }
 
 impl Journal {
-    fn open(&mut self, folder: PathBuf) -> io::Result<()> {
+    pub(super) fn open(&mut self, folder: PathBuf) -> io::Result<()> {
         let entries = match fs::read_dir(self.folder.insert(folder)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries?,
@@ -183,6 +183,18 @@ impl Journal {
             }
         }
         Ok(Some(changes).filter(|changes| !changes.is_empty()))
+    }
+
+    /// Moves its changes to the folder `to`, which is replaced and dated now. It is empty afterwards.
+    pub(super) fn move_to(&mut self, to: &Path) -> io::Result<()> {
+        self.write()?;
+        _ = fs::remove_dir_all(to);
+        make_private_folder(to)?;
+
+        for &(first, _) in &self.files {
+            fs::rename(self.path(first), to.join(first.to_string()))?;
+        }
+        self.clear()
     }
 
     pub(super) fn clear(&mut self) -> io::Result<()> {

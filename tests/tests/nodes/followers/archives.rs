@@ -4,9 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use wattle_tests::disk::SmallDisk;
+use wattle_tests::http::get;
 use wattle_tests::node::meet;
+use wattle_tests::ports;
 use wattle_tests::requirement::{left_out, mounts};
 use wattle_tests::servers::garage::{self, ACCESS_KEY, Garage, SECRET_KEY};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 
@@ -58,17 +61,100 @@ async fn a_lost_segment_is_named_and_is_fetched_again_while_the_site_has_it() {
     verified(&keeper, SHOP, 1).await;
     assert_eq!(sales_at(&keeper, &times[2]).await.ok(), "ids\n1_2\n");
 
+    // The history belongs to the site, whatever its name, and follows the store to another node.
+    keeper.verb(["site", "rename", "north", "harbour", "--yes"]).await.ok();
+    let mut successor = super::till(&mesh, "successor").start().await;
+    until_ok(&till, &["store", "mv", SHOP, "--to", "successor"]).await;
+    assert_eq!(verified(&keeper, SHOP, 1).await[0]["periods"].as_array().unwrap().len(), 1);
     let everywhere =
         keeper.verb(["sql", SHOP, "--all-sites", "--csv", "--at", &times[1], SALES]).await;
-    assert_eq!(everywhere.ok(), "site,ids\nnorth,1\n");
+    assert_eq!(everywhere.ok(), "site,ids\nharbour,1\n");
 
     // Without its site, the history is the office's copy.
+    successor.stop(PATIENCE).await;
     till.stop(PATIENCE).await;
     assert!(sales_at(&keeper, &now().await).await.refused().contains("the history ends at"));
     assert_eq!(
         until_ok(&keeper, &["sql", SHOP, "--all-sites", "--csv", SALES]).await,
-        "site,ids\nnorth,1_2_3\n"
+        "site,ids\nharbour,1_2_3\n"
     );
+
+    keeper.verb(["app", "rm", "chain"]).await.ok();
+    let file = mesh.folder().join("sales.sqlite");
+    keeper
+        .verb([
+            "store",
+            "export",
+            SHOP,
+            file.to_str().unwrap(),
+            "--site",
+            "harbour",
+            "--at",
+            &times[2],
+        ])
+        .await
+        .ok();
+    let exported = rusqlite::Connection::open(file).unwrap();
+    assert_eq!(exported.query_row(SALES, [], |row| row.get::<_, String>(0)).unwrap(), "1_2");
+}
+
+/// Changes the middle of the largest effect in the journal of `till`, and corrects the checksum of its frame.
+fn falsify_journal(till: &TestNode) {
+    const HEAD_BYTES: usize = 12;
+
+    let [file] = files_in(&till.data().join("followers/journals")).try_into().unwrap();
+    let mut bytes = fs::read(&file).unwrap();
+    let mut rest = bytes.as_mut_slice();
+    while let Some(head) = rest.split_off_mut(..HEAD_BYTES) {
+        let length = u32::from_be_bytes(*head.first_chunk().unwrap()) as usize;
+        let body = rest.split_off_mut(..length).unwrap();
+        if length > LARGE {
+            body[length / 2] ^= 1;
+            head[4..].copy_from_slice(&xxh3_64(body).to_be_bytes());
+        }
+    }
+    fs::write(file, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn changes_that_fail_their_checksums_become_a_gap_and_the_history_begins_anew() {
+    let mesh = TestMesh::new().await;
+    let port = ports::tcp();
+    let keeper = office(&mesh, "office").args(["--metrics", &port.to_string()]);
+    let [mut keeper, till] = chain(&mesh, keeper, ManifestText::new(CHAIN)).await;
+    verified(&keeper, SHOP, 1).await;
+    let before = now().await;
+    sell(&till, 1, LARGE / 2).await;
+    verified(&keeper, SHOP, 1).await;
+
+    keeper.stop(PATIENCE).await;
+    sell(&till, 2, LARGE).await;
+    let during = now().await;
+    eventually("the journal has the sale", PATIENCE, async || {
+        let size = files_in(&till.data().join("followers/journals"))[0].metadata().unwrap().len();
+        holds(size as usize > LARGE / 2 + LARGE, size)
+    })
+    .await;
+    falsify_journal(&till);
+    keeper.restart().await;
+    verified(&keeper, SHOP, 1).await;
+    keeper.has_logged("its trial restore has failed").await;
+
+    // The keeper remembers the fault without another trial.
+    keeper.kill();
+    keeper.restart().await;
+    eventually("the metrics have the gap", PATIENCE, async || {
+        let page = get(port, "localhost", "/metrics").await.text;
+        holds(
+            page.contains(r#"follower_gaps{store="chain/shop",site="north",kind="history"} 1"#),
+            page,
+        )
+    })
+    .await;
+    verified(&keeper, SHOP, 1).await;
+    assert!(sales_at(&keeper, &during).await.refused().contains("damaged or missing"));
+    assert_eq!(sales_at(&keeper, &before).await.ok(), "ids\nnone\n");
+    assert_eq!(sales_at(&keeper, &now().await).await.ok(), "ids\n1_2\n");
 }
 
 #[tokio::test]

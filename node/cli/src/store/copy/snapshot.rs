@@ -69,7 +69,7 @@ impl<'a> SnapshotCopy<'a> {
             site: site.filter(|_| spec.per.is_some()).map(SiteArgs::at).unwrap_or_default(),
             ..command.at.clone()
         };
-        let unit = unit_of(source);
+        let unit = unit_of(&source.kind);
         Ok(Some(Self { command, source: args(source), destination: args(destination), unit }))
     }
 

@@ -323,8 +323,14 @@ impl InUse {
         };
         let connection = self.connection.insert(connection);
         running.begin(connection.interrupt_handle())?;
+        let was_open = !connection.of_component().is_autocommit();
         let outcome = work(connection);
         running.end();
+
+        // Nothing can have committed while a transaction has held the write lock.
+        if self.turn.is_some() && was_open && !connection.of_component().is_autocommit() {
+            return outcome;
+        }
         // On this thread, so that it happens even if the caller has given up.
         if let Some(Err(error)) = pool.view.as_ref().map(|view| view.record()) {
             let why = format!("{error}: a write may have been executed");

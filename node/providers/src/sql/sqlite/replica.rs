@@ -106,6 +106,8 @@ struct StoreState {
     is_replaying: bool,
     /// The index of the last effect that was applied since the data was opened or cleared.
     applied: u64,
+    /// See [`Machine::make_temporary`].
+    is_temporary: bool,
     lead: Option<Arc<Lead>>,
     /// The leader's views, by database.
     views: BTreeMap<String, Weak<View>>,
@@ -153,6 +155,10 @@ impl Machine for SqliteReplica {
                 _ => error,
             })
         })
+    }
+
+    fn make_temporary(&self) {
+        self.store.state.lock().is_temporary = true;
     }
 
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
@@ -430,6 +436,7 @@ impl StoreState {
             ));
         }
         let database = Arc::new(DatabaseFile::open(folder, name)?);
+        database.state.write().is_temporary = self.is_temporary;
         self.databases.insert(name.to_owned(), Arc::clone(&database));
         Ok(database)
     }

@@ -43,6 +43,16 @@ pub(crate) struct Head {
     pub(crate) origin: Option<DataOrigin>,
 }
 
+impl Head {
+    fn check_version(&self) -> Result<()> {
+        ensure!(
+            self.version == VERSION,
+            "a later version of Wattle has written the backup: update this node"
+        );
+        Ok(())
+    }
+}
+
 /// The store from which a backup or a copy was taken. Wattle 0.3 neither writes nor reads it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DataOrigin {
@@ -88,6 +98,11 @@ pub fn read_backup(file: File, size: u64) -> Result<BoxStream<'static, Result<(R
     let mut backup = Section::of(file)?.range(0, size)?;
     backup.head()?;
     Ok(backup.records())
+}
+
+/// Fails unless `line` is the head of a backup that this version reads.
+pub fn check_backup_head(line: &[u8]) -> Result<()> {
+    serde_json::from_slice::<Head>(line)?.check_version()
 }
 
 /// Sends a backup to the operator.
@@ -189,11 +204,7 @@ impl Section {
     /// Reads the first line of a backup.
     pub(crate) fn head(&mut self) -> Result<Head> {
         let head: Head = self.line().context("the file is not the backup of a store")?;
-        ensure!(
-            head.version == VERSION,
-            "a later version of Wattle has written the backup: update this node"
-        );
-        Ok(head)
+        head.check_version().map(|()| head)
     }
 
     /// The records after the first line, each with its bytes.

@@ -65,6 +65,8 @@ pub(super) struct State {
     /// The pages that differ from the samples of a skipped commit, with its index, until a later effect explains that.
     pub(super) unexplained: BTreeMap<u32, u64>,
     pub(super) is_unflushed: bool,
+    /// Nothing will read the file after a crash.
+    pub(super) is_temporary: bool,
     /// The folders have been synced.
     is_linked: bool,
 }
@@ -217,7 +219,7 @@ impl DatabaseFile {
             self.change(&mut self.state.write(), part, is_replay, &mut OldPages::default())?;
             unsynced += part.changes.len();
             if unsynced >= SYNC_PAGES {
-                self.file.sync_data()?;
+                self.sync_pages()?;
                 unsynced = 0;
             }
             on_progress();
@@ -225,7 +227,7 @@ impl DatabaseFile {
         })?;
 
         // The log may have dropped the parts, so only the staged file could complete a torn database.
-        self.file.sync_data()?;
+        self.sync_pages()?;
         self.checksums.sync()?;
         staged.discard(write)?;
 
@@ -293,7 +295,7 @@ impl DatabaseFile {
         if !self.state.read().is_unflushed {
             return Ok(());
         }
-        self.file.sync_data()?;
+        self.sync_pages()?;
         self.checksums.sync()?;
         let mut state = self.state.write();
         if state.is_settled() {
@@ -303,10 +305,14 @@ impl DatabaseFile {
         Ok(())
     }
 
+    fn sync_pages(&self) -> io::Result<()> {
+        if self.state.read().is_temporary { Ok(()) } else { self.file.sync_data() }
+    }
+
     /// Creates [`UNFLUSHED`] durably. Readers do not wait for that.
     fn mark_unflushed(&self) -> io::Result<()> {
         let state = self.state.read();
-        if state.is_unflushed && state.is_linked {
+        if state.is_temporary || state.is_unflushed && state.is_linked {
             return Ok(());
         }
         let depth = if state.is_linked { 1 } else { FOLDER_DEPTH };
