@@ -34,6 +34,11 @@ pub(crate) trait KeyStore: Send + Sync {
     /// One page of the keys of all buckets, starting at the cursor `from`.
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>>;
 
+    /// Whether a read fails if the store refuses to tell a key's expiry. Otherwise, the key counts as permanent.
+    fn must_tell_expiry(&self) -> bool {
+        false
+    }
+
     /// Its present state, if it is an embedded store of this node.
     fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>>> {
         Box::pin(future::ok(None))

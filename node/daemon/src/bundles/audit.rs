@@ -60,7 +60,7 @@ impl Cargo for AuditCargo {
         CargoKind::AUDIT
     }
 
-    fn is_divisible(&self) -> bool {
+    fn is_divisible(&self, _: &str) -> bool {
         true
     }
 

@@ -73,8 +73,8 @@ pub(crate) struct Taken {
 pub(crate) trait Cargo: Send + Sync {
     fn kind(&self) -> CargoKind;
 
-    /// Whether the first frames of a section are useful without the others, so that a size limit may cut it.
-    fn is_divisible(&self) -> bool;
+    /// Whether the first frames of the section `name` are useful without the others, so that a size limit may cut it.
+    fn is_divisible(&self, name: &str) -> bool;
 
     /// This node's names and positions for the inventory. Runs on every node of this end's cell, and reports only what is
     /// on disk.

@@ -165,7 +165,7 @@ impl Cargo for EachSideCargo {
         CargoKind::EACH_SIDE
     }
 
-    fn is_divisible(&self) -> bool {
+    fn is_divisible(&self, _: &str) -> bool {
         true
     }
 

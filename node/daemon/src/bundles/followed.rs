@@ -19,10 +19,9 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::Holding;
-use wattle_contracts::id::{CellName, Digest, Labels, NodeId};
+use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::following::{Point, Progress, Purpose};
 use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_stores::data_access::{DataAccess, DataOrigin};
@@ -30,7 +29,7 @@ use wattle_node_stores::followers::FollowerHost;
 
 pub(crate) use self::office_cargo::OfficeCopyCargo;
 pub(crate) use self::segment_cargo::SegmentCargo;
-use super::cargo::{Frames, Source};
+use super::cargo::{Frames, Source, Turn};
 use super::store_frames::produce;
 
 /// The start of a frame. Its bytes follow. Wattle 0.3 has the first four.
@@ -125,11 +124,12 @@ impl Carrier {
     /// The frames that bring a follower of `instance` from `place` to the present.
     fn pack(
         self: &Arc<Self>,
-        route: &Route,
+        turn: &Turn,
         purpose: Purpose,
         instance: StoreInstance,
         place: Place,
     ) -> Result<Frames> {
+        let route = &turn.route;
         let follower = match purpose {
             Purpose::OfficeCopy => name_of(&instance),
             _ => format!("{} {} {}", route.site, purpose.word(), name_of(&instance)),
@@ -144,31 +144,48 @@ impl Carrier {
             purpose,
             note: Digest::of(follower.as_bytes()).hex(),
             preface,
-            renews_copy: self.renewer_of_copy(route, &instance) == Some(purpose),
+            renews_copy: self.renewer_of_copy(turn, &instance) == Some(purpose),
             instance,
         };
 
         Ok(produce(move |out| async move {
-            match place {
+            let base = match place {
+                Place::Snapshot(base) => base,
                 Place::Log { progress, max_bytes } => {
-                    packing.send_log(progress, max_bytes, &out).await
+                    match packing.send_log(progress, max_bytes, &out).await {
+                        // A base begins with a write, which a full disk prevents.
+                        Err(error) if purpose == Purpose::OfficeCopy && !out.has_ended() => {
+                            tracing::warn!(store = %packing.instance, "its log can't be packed, so a snapshot is: {error:#}");
+                            None
+                        }
+                        outcome => return outcome,
+                    }
                 }
-                Place::Snapshot(base) => {
-                    spawn_blocking(move || packing.send_snapshot(base, &out)).await?
-                }
-            }
+            };
+            spawn_blocking(move || packing.send_snapshot(base, &out)).await?
         }))
     }
 
     /// The follower whose section renews the office's copy of `instance`, if it has one. The history of a site's own store
     /// does so too, and the changes then travel once.
-    fn renewer_of_copy(&self, route: &Route, instance: &StoreInstance) -> Option<Purpose> {
-        self.copied_contract(instance).ok().filter(|_| route.is_at_site)?;
+    fn renewer_of_copy(&self, turn: &Turn, instance: &StoreInstance) -> Option<Purpose> {
+        self.copied_contract(instance).ok().filter(|_| turn.route.is_at_site)?;
         let has_history = instance.site.as_ref().is_some_and(|site| site.label == CellName::LABEL)
-            && self.data.state.published().offline_sites().contains(&route.site)
+            && self.data.state.published().offline_sites().contains(&turn.route.site)
             && self.host.has_log(Purpose::History, instance)
-            && self.is_followed(route, Purpose::History, instance);
+            && self.has_keeper(turn, instance);
         Some(if has_history { Purpose::History } else { Purpose::OfficeCopy })
+    }
+
+    /// Whether a node that has answered for the office's last inventory keeps the history of `instance` on its own disk. The
+    /// copy must not wait for a dead keeper, or for a bucket.
+    fn has_keeper(&self, turn: &Turn, instance: &StoreInstance) -> bool {
+        let desired = self.data.state.published();
+        let spec = Purpose::History.declaration(&desired, &instance.store);
+        let mut present =
+            turn.known.recipients.iter().filter(|node| !turn.known.away.contains(node));
+        spec.and_then(|spec| spec.history()).is_some_and(|history| history.to.is_none())
+            && present.any(|node| self.host.may_follow(*node, Purpose::History, instance))
     }
 
     /// For each store among the `holdings`, the best node to pack it. `serves` is `None` for a node without its data.
@@ -188,33 +205,6 @@ impl Carrier {
     fn is_reachable(&self, node: NodeId) -> bool {
         let view = self.data.state.view().unwrap_or_default();
         view.node(node).is_some_and(|node| node.is_self || node.is_reachable())
-    }
-
-    /// Whether labels select a node at the other end to follow `instance`.
-    fn is_followed(&self, route: &Route, purpose: Purpose, instance: &StoreInstance) -> bool {
-        let desired = self.data.refresher.fresh_desired_state();
-        purpose.declaration(&desired, &instance.store).is_some_and(|spec| {
-            self.other_end(route).iter().any(|labels| purpose.selects(spec, instance, labels))
-        })
-    }
-
-    /// The labels of the nodes at the other end, also of those that are only invited so far.
-    fn other_end(&self, route: &Route) -> Vec<Labels> {
-        let desired = self.data.refresher.fresh_desired_state();
-        let Some(site) = desired.offline_sites().offline_or_online(&route.site) else {
-            return Vec::new();
-        };
-        let cell: &CellName = if route.is_at_site { &site.via } else { &route.site };
-
-        let view = self.data.state.view().unwrap_or_default();
-        let known = view
-            .nodes
-            .values()
-            .filter(|node| node.cell == *cell)
-            .map(|node| node.about.labels.clone());
-        let invited =
-            site.invitations.iter().filter(|_| !route.is_at_site).map(|one| one.labels.clone());
-        known.chain(invited).collect()
     }
 }
 

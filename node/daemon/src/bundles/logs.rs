@@ -125,7 +125,7 @@ impl Cargo for LogCargo {
         CargoKind::LOGS
     }
 
-    fn is_divisible(&self) -> bool {
+    fn is_divisible(&self, _: &str) -> bool {
         true
     }
 

@@ -78,7 +78,7 @@ impl Cargo for MessageCargo {
         CargoKind::MESSAGES
     }
 
-    fn is_divisible(&self) -> bool {
+    fn is_divisible(&self, _: &str) -> bool {
         true
     }
 

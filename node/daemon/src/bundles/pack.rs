@@ -319,9 +319,10 @@ impl Packer<'_> {
                 );
                 continue;
             }
+            let is_divisible = cargo.is_divisible(&source.name);
             self.writer.begin(kind, source.name.clone(), source.node, encoding);
             let copied = self.copy_frames(&turn, kind, source, encoding);
-            if matches!(copied, Ok(true)) || cargo.is_divisible() {
+            if matches!(copied, Ok(true)) || is_divisible {
                 self.writer.end();
             } else {
                 self.writer.discard();
@@ -329,7 +330,7 @@ impl Packer<'_> {
             self.flush()?;
             match copied {
                 Ok(true) => {}
-                Ok(false) => self.report.left_out.push(if cargo.is_divisible() {
+                Ok(false) => self.report.left_out.push(if is_divisible {
                     format!("some {what}")
                 } else {
                     what

@@ -118,7 +118,7 @@ impl Cargo for SecretCargo {
         CargoKind::SECRETS
     }
 
-    fn is_divisible(&self) -> bool {
+    fn is_divisible(&self, _: &str) -> bool {
         true
     }
 

@@ -21,6 +21,10 @@ const QUEUED_FRAMES: usize = 2;
 pub(super) struct FrameSender(mpsc::Sender<Frame>);
 
 impl FrameSender {
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.is_closed()
+    }
+
     pub(super) fn send<T: Serialize>(
         &self,
         items: u32,

@@ -348,6 +348,10 @@ impl KeyStore for ServedStore {
         Box::pin(Self::keys(self, from))
     }
 
+    fn must_tell_expiry(&self) -> bool {
+        true
+    }
+
     fn snapshot(&self) -> BoxFuture<'_, Result<Option<KeySnapshot>>> {
         Box::pin(async move {
             if matches!(self.access, Access::Provider(_)) {

@@ -151,6 +151,7 @@ async fn with_expiry(
     // A store that tells whether the key exists, and fails this before and after, has no expiry that this node may use.
     let reply = match ask().await {
         Ok(reply) => reply,
+        Err(error) if store.must_tell_expiry() => return Err(error),
         Err(_) => {
             let exists = store.ask(bucket, Op::Exists(key.clone())).await?;
             ask().await.unwrap_or(exists)

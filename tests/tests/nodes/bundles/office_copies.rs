@@ -52,6 +52,12 @@ fn has_saved_previous(report: &Value) -> bool {
     report["warnings"].to_string().contains("the previous one is saved")
 }
 
+fn lose_archives(gap: &Gap) {
+    for copy in fs::read_dir(gap.office.data().join("bundles/store-copies/chain")).unwrap() {
+        _ = fs::remove_dir_all(copy.unwrap().path().join(".tmp-archive/segments"));
+    }
+}
+
 async fn units(gap: &Gap) -> u64 {
     let query = ["sql", STOCK, "--site", "ship", "--csv", "SELECT sum(units) FROM goods"];
     gap.office.verb(query).await.ok().lines().last().unwrap().parse().unwrap()
@@ -126,9 +132,7 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
 
     // The office loses its segments while changes are on their way.
     gap.trip().await;
-    for copy in fs::read_dir(office.data().join("bundles/store-copies/chain")).unwrap() {
-        _ = fs::remove_dir_all(copy.unwrap().path().join(".tmp-archive/segments"));
-    }
+    lose_archives(&gap);
     ship.verb(["sql", STOCK, RESTOCK]).await.ok();
     bundle(ship, "pack", stick, &[]).await.ok();
     let answer = bundle(office, "sync", stick, &[]).await;
@@ -140,4 +144,12 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
     let taken: Value = bundle(office, "sync", stick, &["--json"]).await.json();
     assert!(has_saved_previous(&taken["taken"][0]), "{taken}");
     assert_eq!(units(&gap).await, 1_200);
+
+    // A bundle that can get no answer depends on no archive.
+    gap.trip().await;
+    lose_archives(&gap);
+    ship.verb(["sql", STOCK, RESTOCK]).await.ok();
+    bundle(ship, "pack", stick, &["--one-way"]).await.ok();
+    bundle(office, "sync", stick, &[]).await.ok();
+    assert_eq!(units(&gap).await, 1_400);
 }

@@ -56,14 +56,14 @@ impl Packing {
             None => self.send_base(out).await?,
         };
 
-        // Another replica may lack acknowledged writes. A history takes what it has all the same.
-        let is_office_copy = self.purpose == Purpose::OfficeCopy;
-        ensure!(role == SourceRole::Leader || !is_office_copy, NO_LEADER);
-        if role == SourceRole::Leader && self.renews_copy {
+        if self.renews_copy {
+            // Another replica may lack acknowledged writes.
+            ensure!(role == SourceRole::Leader, NO_LEADER);
+            let is_item = self.purpose == Purpose::OfficeCopy;
             let is_continuation =
                 was_whole && (continued.is_some() || backlog == Backlog::TooLarge);
             let step = Step::Reached(Reached { point, taken_ms, is_continuation });
-            out.send(is_office_copy.into(), &step, &serde_json::to_vec(&self.preface)?).await?;
+            out.send(is_item.into(), &step, &serde_json::to_vec(&self.preface)?).await?;
         }
         Ok(())
     }

@@ -100,7 +100,7 @@ impl Cargo for OfficeCopyCargo {
         CargoKind::STORE_COPY
     }
 
-    fn is_divisible(&self) -> bool {
+    fn is_divisible(&self, _: &str) -> bool {
         false
     }
 
@@ -128,14 +128,17 @@ impl Cargo for OfficeCopyCargo {
             ensure!(turn.route.is_at_site, "only an offline site sends copies of its stores");
             let instance = parse_name(name).context("its name is invalid")?;
             self.0.copied_contract(&instance)?;
-            if self.0.renewer_of_copy(&turn.route, &instance) == Some(Purpose::History) {
+            if self.0.renewer_of_copy(turn, &instance) == Some(Purpose::History) {
                 return Ok(stream::empty().boxed());
             }
 
             let theirs = newest(&turn.known.theirs, name, |node| !turn.known.away.contains(&node));
             let takes_segments = turn.known.theirs.iter().all(|one| one.name != ONLY_SNAPSHOTS);
             let place = if takes_segments && self.0.host.has_log(Purpose::OfficeCopy, &instance) {
-                let log = theirs.and_then(|(_, position)| position.log);
+                // Without answers, the site would not learn that the office has lost its archive.
+                let log = theirs
+                    .and_then(|(_, position)| position.log)
+                    .filter(|_| turn.known.one_way.is_none());
                 Place::Log {
                     progress: log.map(|(last, _)| Progress { last, ..Progress::default() }),
                     max_bytes: log.map(|(_, size)| size.max(MIN_BACKLOG_BYTES)),
@@ -143,7 +146,7 @@ impl Cargo for OfficeCopyCargo {
             } else {
                 Place::Snapshot(theirs.map(|(_, position)| snapshot_tag(position.id.as_bytes())))
             };
-            self.0.pack(&turn.route, Purpose::OfficeCopy, instance, place)
+            self.0.pack(turn, Purpose::OfficeCopy, instance, place)
         })
     }
 

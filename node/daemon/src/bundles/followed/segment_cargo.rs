@@ -5,8 +5,8 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::{CargoKind, Holding, Section};
-use wattle_contracts::id::{Labels, NodeId};
-use wattle_contracts::record::StoreInstance;
+use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::following::{Progress, Purpose};
@@ -60,7 +60,31 @@ fn furthest(
 impl SegmentCargo {
     /// The follower of the section `name`, if the other end has it.
     fn wanted(&self, route: &Route, name: &str) -> Option<(Purpose, StoreInstance)> {
-        parse_name(name).filter(|(purpose, instance)| self.0.is_followed(route, *purpose, instance))
+        let (purpose, instance) = parse_name(name)?;
+        let desired = self.0.data.refresher.fresh_desired_state();
+        let spec = purpose.declaration(&desired, &instance.store)?;
+        let is_wanted =
+            self.other_end(route).iter().any(|labels| purpose.selects(spec, &instance, labels));
+        is_wanted.then_some((purpose, instance))
+    }
+
+    /// The labels of the nodes at the other end, also of those that are only invited so far.
+    fn other_end(&self, route: &Route) -> Vec<Labels> {
+        let desired = self.0.data.refresher.fresh_desired_state();
+        let Some(site) = desired.offline_sites().offline_or_online(&route.site) else {
+            return Vec::new();
+        };
+        let cell: &CellName = if route.is_at_site { &site.via } else { &route.site };
+
+        let view = self.0.data.state.view().unwrap_or_default();
+        let known = view
+            .nodes
+            .values()
+            .filter(|node| node.cell == *cell)
+            .map(|node| node.about.labels.clone());
+        let invited =
+            site.invitations.iter().filter(|_| !route.is_at_site).map(|one| one.labels.clone());
+        known.chain(invited).collect()
     }
 
     /// Whether the other end may have `instance`, so that its segments count. A site can't write another's history.
@@ -74,7 +98,7 @@ impl SegmentCargo {
         let is_connected = view.nodes.values().any(|node| {
             node.cell != route.site && !view.is_across_gap(node) && has_store(&node.about.labels)
         });
-        route.is_at_site || (!is_connected && self.0.other_end(route).iter().any(has_store))
+        route.is_at_site || (!is_connected && self.other_end(route).iter().any(has_store))
     }
 }
 
@@ -83,8 +107,12 @@ impl Cargo for SegmentCargo {
         CargoKind::SEGMENTS
     }
 
-    fn is_divisible(&self) -> bool {
-        true
+    /// A part of a snapshot is of no use.
+    fn is_divisible(&self, name: &str) -> bool {
+        let desired = self.0.data.state.published();
+        let spec = parse_name(name)
+            .and_then(|(purpose, instance)| purpose.declaration(&desired, &instance.store));
+        spec.is_none_or(|spec| spec.replication_mode() != Some(ReplicationMode::EachSide))
     }
 
     fn holdings<'a>(&'a self, route: &'a Route) -> Work<'a, Vec<(String, Vec<u8>)>> {
@@ -124,12 +152,14 @@ impl Cargo for SegmentCargo {
             let progress = theirs.map(|(_, progress)| progress);
 
             let place = if self.0.host.takes_snapshots(&instance) {
-                let snapshot = progress.filter(|it| it.is_snapshot && it.is_whole());
+                // Without answers, this end would not learn that the snapshot has expired.
+                let snapshot = progress
+                    .filter(|it| it.is_snapshot && it.is_whole() && turn.known.one_way.is_none());
                 Place::Snapshot(snapshot.map(|it| it.last.stamp.tenure))
             } else {
                 Place::Log { progress, max_bytes: None }
             };
-            self.0.pack(&turn.route, purpose, instance, place)
+            self.0.pack(turn, purpose, instance, place)
         })
     }
 

@@ -18,7 +18,7 @@ use crate::bundles::store_frames::receive;
 pub(super) enum Rest {
     Nothing,
     Reached(Reached, Preface),
-    /// A section with a snapshot has no segments.
+    /// It replaces the segments, if there were any.
     Snapshot(Snapshot, Preface),
 }
 

@@ -9,6 +9,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_node_api::CopyStatus;
 use wattle_node_base::store_homes::home_in;
 use wattle_node_local::store_report::StoreSize;
+use wattle_node_local::timestamp;
 use wattle_node_storage::state::{Departure, KeyOf};
 
 use super::steps::{Copier, End, Event, Step};
@@ -103,21 +104,7 @@ impl<'a> Copy<'a> {
     async fn perform(&mut self, step: Step) -> Result<usize> {
         match step {
             Step::Compare => self.compare().await?,
-            Step::CopyAll => {
-                let mut reader = KeyReader::all(self.source).await?;
-                while let Some((key, value)) = reader.next_value().await? {
-                    if self.writer.write((key, Some(value))).await? {
-                        self.report_progress();
-                    }
-                }
-                self.writer.flush().await?;
-                self.report_progress();
-
-                // Otherwise, an empty store could be copied to one that does not work.
-                if self.not_compared.is_some() && self.writer.count().read.entries == 0 {
-                    self.writer.reach().await?;
-                }
-            }
+            Step::CopyAll => self.copy_all().await?,
             Step::CopyChanges => {
                 let changes = self.departure()?.changes().await?;
                 return self.copy_changes(changes).await;
@@ -172,6 +159,26 @@ impl<'a> Copy<'a> {
             "`{to}` has {kept} keys that `{from}` lacks, perhaps from an earlier copy, and apps \
              would see them; to delete them, pass --delete"
         );
+        Ok(())
+    }
+
+    async fn copy_all(&mut self) -> Result<()> {
+        // Writing a key that has expired since the snapshot would delete it.
+        let may_delete = self.task.deletes || self.task.switches;
+        let mut reader = KeyReader::all(self.source).await?;
+        while let Some((key, value)) = reader.next_value().await? {
+            let is_wanted = may_delete || value.is_live(timestamp::now().0);
+            if is_wanted && self.writer.write((key, Some(value))).await? {
+                self.report_progress();
+            }
+        }
+        self.writer.flush().await?;
+        self.report_progress();
+
+        // Otherwise, an empty store could be copied to one that does not work.
+        if self.not_compared.is_some() && self.writer.count().read.entries == 0 {
+            self.writer.reach().await?;
+        }
         Ok(())
     }
 
