@@ -18,6 +18,7 @@ mod planner;
 mod ready;
 mod receipts;
 mod receive;
+mod rewrite;
 mod saved;
 mod succession;
 mod tenure;
@@ -83,7 +84,7 @@ pub struct Replica {
     membership: Membership,
     /// The last committed entry that is on the local disk.
     committed: u64,
-    /// The index up to which all members have the log.
+    /// The index up to which no member needs the log.
     floor: u64,
     /// The nodes of the Raft ids that have sent a message lately, and the time of that.
     heard: BTreeMap<u64, (NodeId, Time)>,
@@ -91,6 +92,7 @@ pub struct Replica {
     data: work::Data,
     copy: copy::Copier,
     tenure: tenure::Tenure,
+    rewrite: Option<rewrite::Rewrite>,
     timing: timing::Timing,
     members: members::Members,
     verifier: verify::Verifier,
@@ -133,6 +135,7 @@ impl Replica {
             data: work::Data::new(&meta, raft.raft.raft_log.last_index()),
             copy: copy::Copier::default(),
             tenure: tenure::Tenure::default(),
+            rewrite: None,
             timing: timing::Timing::new(now, &mut random),
             members: members::Members::default(),
             verifier: verify::Verifier::default(),

@@ -70,6 +70,11 @@ struct Fetch {
 impl Replica {
     /// Offers a copy to the members that need entries which the log no longer has.
     pub(super) fn offer_copies(&mut self, now: Time) {
+        // The log would not reach back to the start of the copy.
+        if self.is_rewriting(now) {
+            return;
+        }
+
         let is_due = now >= self.copy.next_offer;
         if is_due {
             self.copy.next_offer = now.plus(OFFER_INTERVAL);

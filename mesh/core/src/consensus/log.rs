@@ -81,6 +81,16 @@ impl Log {
         self.entries.range(skipped.min(self.entries.len())..)
     }
 
+    /// The earliest index after which it has at most `bytes`.
+    pub(super) fn before_last(&self, bytes: usize) -> u64 {
+        let mut total = 0;
+        let excess = self.entries.iter().rfind(|entry| {
+            total += size(entry);
+            total > bytes
+        });
+        excess.map_or(self.base.index, |entry| entry.index)
+    }
+
     /// Appends `entries`, in place of any at their indexes and after.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };

@@ -20,7 +20,7 @@ impl Replica {
 
     pub(super) fn process_ready(&mut self, now: Time) {
         // They could not be written before the current write ends, so they gather into one message.
-        if self.is_saved() {
+        if self.is_saved() && self.release_proposals(now) {
             self.propose_batch();
         }
         while self.is_active() && self.raft.has_ready() {
@@ -33,8 +33,7 @@ impl Replica {
                 self.meta.commit = state.commit;
             }
             if self.is_leader() {
-                let matched = self.membership.members.iter().map(|one| self.matched(one.id));
-                self.floor = matched.min().unwrap_or(0);
+                self.floor = self.needless_index(now);
             }
             // A leader's entries travel while it writes them.
             let mut early = ready.take_messages();

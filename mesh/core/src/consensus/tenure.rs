@@ -10,8 +10,8 @@ use wattle_contracts::consensus::EntryKind;
 use super::{Cause, Output, Replica, convert};
 use crate::time::Time;
 
-/// The size of the parts of a large effect, in bytes.
-const PART_BYTES: usize = 64 << 10;
+/// The size of the parts of a large effect, in bytes. With its key it fits into 64 KiB: the disk rounds it up to a power of two.
+const PART_BYTES: usize = 63 << 10;
 
 /// The time that the next leader gets to take over, and the pause before another attempt.
 const HANDOVER_TIME: Duration = Duration::from_secs(2);

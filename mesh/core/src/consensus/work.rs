@@ -13,9 +13,9 @@ use crate::time::Time;
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_ENTRIES: usize = 4096;
 
-/// Applied effects are flushed after this time, or this many bytes.
+/// Applied effects are flushed after this time, or this many bytes. Until then, they stay in the log.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
-const FLUSH_BYTES: usize = 32 << 20;
+const FLUSH_BYTES: usize = 8 << 20;
 
 /// The pause after failed work.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -130,6 +130,10 @@ impl Data {
 
     pub(super) fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.job.is_some()
     }
 
     /// Whether it has no log yet, and is still to be opened.

@@ -223,3 +223,29 @@ fn a_founder_tells_no_one_of_a_lineage_that_it_has_not_saved() {
         founder.replica.handle_worked(now, Worked::Done);
     }
 }
+
+#[test]
+fn a_rewrite_keeps_the_log_short_and_a_member_that_was_away_copies_the_data() {
+    let mut group = Group::new();
+    let mut part = vec![2; 1 << 20];
+    part[0] = 1;
+    let part = Bytes::from(part);
+
+    for ticket in 0..60 {
+        group.nodes[0].replica.note_rewrite(group.now);
+        group.nodes[0].replica.propose(group.now, ticket, part.clone());
+        for _ in 0..50 {
+            group.now = group.now.plus(Duration::from_millis(10));
+            (0..2).for_each(|number| group.poll(number));
+        }
+        for node in &group.nodes[..2] {
+            let bytes: usize = node.saved.entries.iter().map(|entry| entry.data.len()).sum();
+            assert!(bytes < 32 << 20, "{bytes} bytes after part {ticket}");
+        }
+    }
+
+    let Node { id, saved, .. } = &group.nodes[2];
+    group.nodes[2].replica = Replica::new(group.now, *id, saved.clone(), 9).unwrap();
+    group.run_for_a_minute();
+    group.assert_whole(0, 2);
+}

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ pub struct Tenure {
     requests: mpsc::UnboundedSender<Request>,
     gate: Arc<StoreGate>,
     start: u64,
+    is_rewriting: Arc<AtomicBool>,
     all_read_0_4: Arc<dyn Fn() -> bool + Send + Sync>,
     clock: Arc<dyn Fn() -> AgreedTime + Send + Sync>,
 }
@@ -48,7 +50,17 @@ impl Tenure {
         let (requests, receiver) = mpsc::unbounded_channel();
         let gate = StoreGate::unlisted();
         let clock = Arc::new(|| AgreedTime::new(WallClock::default().now(), []));
-        (Self { requests, gate, start, clock, all_read_0_4: Arc::new(|| false) }, receiver)
+        (
+            Self {
+                requests,
+                gate,
+                start,
+                clock,
+                is_rewriting: Arc::default(),
+                all_read_0_4: Arc::new(|| false),
+            },
+            receiver,
+        )
     }
 
     /// Sets the source of [`Self::all_read_0_4`], which is false without one.
@@ -79,6 +91,16 @@ impl Tenure {
     /// Appends `effect` to the log, in the order of the calls. It succeeds once a majority has it on disk.
     pub fn propose(&self, effect: Bytes) -> Pending {
         self.request(Some(effect))
+    }
+
+    /// Announces a part of a transaction that rewrites most of the data. The log is then not kept for members that lag.
+    pub fn note_rewrite(&self) {
+        self.is_rewriting.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether such a part was announced since the last call.
+    pub fn take_rewrite(&self) -> bool {
+        self.is_rewriting.swap(false, Ordering::Relaxed)
     }
 
     /// Succeeds once all effects proposed so far are committed, and a majority has confirmed the leadership since this

@@ -287,6 +287,9 @@ impl<'a> Task<'a> {
         let (now, Some(leading)) = (self.host.state.now(), &mut self.leading) else { return };
         self.next_ticket += 1;
         leading.waiting.insert(self.next_ticket, done);
+        if leading.tenure.take_rewrite() {
+            replica.note_rewrite(now);
+        }
         match effect {
             Some(effect) if effect == MARK || self.host.is_followed(self.group) => {
                 let epoch = replica.meta().lineage.generation;

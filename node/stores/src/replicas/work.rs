@@ -112,7 +112,7 @@ impl ReplicaHost {
                 let first_left = machine.flush().await?;
                 done.lost_files = self.stamp_mismatch(group).await?;
                 if done.lost_files.is_none() {
-                    self.write_stamp(group, &*machine).await?;
+                    self.write_stamp(group, machine).await?;
                 }
                 return Ok(Worked::Flushed(first_left));
             }
@@ -162,8 +162,14 @@ impl ReplicaHost {
     }
 
     /// Stamps the files of a replica that has just flushed them, if it has files.
-    async fn write_stamp(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
-        let Some(files) = machine.lasting_files() else { return Ok(()) };
+    async fn write_stamp(
+        &self,
+        group: &Group,
+        machine: Arc<dyn Machine>,
+    ) -> Result<(), BackendError> {
+        // A checkpoint holds the lock of a database while it waits for the disk.
+        let files = spawn_blocking(move || machine.lasting_files()).await;
+        let Some(files) = files.map_err(BackendError::other)? else { return Ok(()) };
         let folder = self.files.of(&group.name.storage);
         let last = group.with(|shared| shared.stamp.clone());
         let is_first = last.is_none();

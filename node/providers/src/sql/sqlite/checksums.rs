@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -150,7 +151,7 @@ impl PageChecksums {
 /// The checksums of the pages in a log, by frame, shared by its connections. SQLite verifies its own only in a recovery.
 #[derive(Default)]
 pub(super) struct LogChecksums {
-    frames: Mutex<Vec<Option<u64>>>,
+    frames: Mutex<Vec<Option<NonZeroU64>>>,
     was_sound: OnceLock<bool>,
 }
 
@@ -184,7 +185,7 @@ impl LogChecksums {
         if known.is_none() {
             self.set(frame, Some(actual));
         }
-        known.is_none_or(|known| known == actual)
+        known.is_none_or(|known| known.get() == actual)
     }
 
     pub(super) fn written(&self, offset: u64, bytes: &[u8]) {
@@ -205,7 +206,7 @@ impl LogChecksums {
             frames.resize(frame + 1, None);
         }
         if let Some(entry) = frames.get_mut(frame) {
-            *entry = checksum;
+            *entry = checksum.and_then(NonZeroU64::new);
         }
     }
 }

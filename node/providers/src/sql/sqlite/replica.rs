@@ -66,7 +66,7 @@ const LIMITS: Limits = Limits {
     max_pages: MAX_TRANSACTION_PAGES as u32,
     first_part_bytes: 16 << 20,
     part_bytes: 1 << 20,
-    window: 16,
+    window: 8,
     room: |folder| Reserve::of(folder).left_for_transient(),
 };
 

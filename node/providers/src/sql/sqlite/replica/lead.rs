@@ -96,6 +96,12 @@ impl Lead {
         Err(closed())
     }
 
+    /// The number of pages in all databases of the store.
+    pub(super) fn stored_pages(&self) -> usize {
+        let databases = self.store.upgrade().map(|store| store.databases()).unwrap_or_default();
+        databases.iter().map(|database| database.state.read().size as usize).sum()
+    }
+
     pub(super) fn note_part_proposed(&self) {
         *self.parts.lock() += 1;
     }

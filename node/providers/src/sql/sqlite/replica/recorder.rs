@@ -5,7 +5,7 @@
 //!
 //! The formats: <https://sqlite.org/walformat.html>.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
@@ -36,6 +36,9 @@ const COPIES: u64 = 3;
 /// The part of a streamed transaction for which the replicated log needs room too, in bytes.
 const LOGGED_BYTES: u64 = 128 << 20;
 
+/// The size of the changes from which a transaction may count as a rewrite of its store, in pages.
+const MIN_REWRITE_PAGES: usize = (32 << 20) / PAGE_BYTES;
+
 /// A large transaction checks the free space after this many frames.
 const FRAMES_PER_CHECK: u64 = 16;
 
@@ -64,7 +67,7 @@ impl Recorder {
         let size = view.size()?;
         if !progress.has_begun {
             let size = (size / offset(1)) as u32;
-            self.propose(view, size, [(0, 0)].into(), |at, page| view.read(at, page))?;
+            self.propose(view, size, vec![(0, 0)], |_, page| view.read(0, page))?;
             progress.has_begun = true;
         }
         let committed = committed_frames(view);
@@ -77,14 +80,17 @@ impl Recorder {
         if committed <= progress.frames {
             return Ok(());
         }
-        let (log, mut pages) = (File::open(view.side_file("-wal"))?, BTreeMap::new());
+        let log = File::open(view.side_file("-wal"))?;
+        let mut pages = Vec::new();
         for frame in progress.frames..committed {
             let (at, mut header) = (frame_offset(frame), [[0; 4]; 2]);
             log.read_exact_at(header.as_flattened_mut(), at)?;
             let [page, size_after_commit] = header.map(u32::from_be_bytes);
-            pages.insert(page.wrapping_sub(1), at + FRAME_HEADER_BYTES as u64);
+            pages.push((page.wrapping_sub(1), frame));
             if size_after_commit != 0 {
-                let read = |at, page: &mut Page| log.read_exact_at(page, at);
+                let read = |frame, page: &mut Page| {
+                    log.read_exact_at(page, frame_offset(frame) + FRAME_HEADER_BYTES as u64)
+                };
                 self.propose(view, size_after_commit, std::mem::take(&mut pages), read)?;
                 progress.frames = frame + 1;
             }
@@ -126,14 +132,18 @@ impl Recorder {
         Ok(())
     }
 
-    /// Proposes a transaction. `read` gets each of its `pages` from the position that is given for it.
+    /// Proposes a transaction. `read` gets each of its `pages` from the last frame that is given for it.
     fn propose(
         &self,
         view: &View,
         size: u32,
-        pages: BTreeMap<u32, u64>,
-        read: impl Fn(u64, &mut Page) -> io::Result<()>,
+        mut pages: Vec<(u32, u32)>,
+        read: impl Fn(u32, &mut Page) -> io::Result<()>,
     ) -> io::Result<()> {
+        pages.sort_unstable_by_key(|&(number, frame)| (number, Reverse(frame)));
+        pages.dedup_by_key(|(number, _)| *number);
+        pages.retain(|(number, _)| *number < size);
+
         let limits = self.lead.limits;
         let may_stream =
             pages.len() > limits.first_part_bytes / PAGE_BYTES && self.lead.tenure.all_read_0_4();
@@ -144,18 +154,32 @@ impl Recorder {
         }
 
         let mut stream: Option<Stream<'_>> = None;
-        let mut part_bytes = limits.first_part_bytes;
+        let mut streamed_bytes = 0;
+        let mut part_bytes = if pages.len() < MIN_REWRITE_PAGES {
+            limits.first_part_bytes
+        } else {
+            limits.part_bytes
+        };
         let database = &view.database;
         let mut encoder = Encoder::new(&database.name, size);
         let (mut old, mut new) = ([0; PAGE_BYTES], [0; PAGE_BYTES]);
-        for (&number, &at) in pages.range(..size) {
+        for (done, &(number, frame)) in pages.iter().enumerate() {
             if may_stream && encoder.bytes() >= part_bytes {
+                streamed_bytes += encoder.bytes();
+                // Written pages may be nearly unchanged, so the rest is estimated from those so far.
+                let changed_pages = streamed_bytes / done.max(1) * pages.len() / PAGE_BYTES;
+                if changed_pages >= MIN_REWRITE_PAGES
+                    && changed_pages >= self.lead.stored_pages() / 2
+                {
+                    self.lead.tenure.note_rewrite();
+                }
+
                 let part = std::mem::replace(&mut encoder, Encoder::new(&database.name, size));
                 stream.get_or_insert_with(|| Stream::new(&self.lead, view)).add(&part.finish())?;
                 part_bytes = limits.part_bytes;
             }
 
-            read(at, &mut new)?;
+            read(frame, &mut new)?;
             let is_sound = database.read_proposed(number, &mut old)?;
             encoder.add(number, is_sound.then_some(&old), &new, xxh3_64(&new));
         }
