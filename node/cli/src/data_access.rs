@@ -18,8 +18,8 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, DeclaredStore,
-    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, PastState,
-    SQL_QUESTION,
+    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy,
+    PastState, ReplicaSet, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -41,6 +41,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 #[error("{}", Reason::NotLeading)]
 struct NotBegun;
+
+/// Most replicas of the store work, and are about to have a leader.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Electing(String);
 
 /// The flags that select the instance of a store, and the node through which it is reached.
 #[derive(Args, Clone)]
@@ -81,7 +86,10 @@ impl StoreArgs {
         let until = Instant::now() + HANDOVER_TIMEOUT;
         loop {
             match self.ask_once(home, store, question, on_line).await {
-                Err(error) if error.is::<NotBegun>() && Instant::now() < until => {
+                Err(error)
+                    if (error.is::<NotBegun>() || error.is::<Electing>())
+                        && Instant::now() < until =>
+                {
                     sleep(RETRY_DELAY).await
                 }
                 outcome => return outcome,
@@ -190,9 +198,7 @@ impl StoreArgs {
         };
 
         let instance = StoreInstance { store: store.clone(), site: Some(found.site.into()) };
-        let awaits_backup = find_store(&client, &instance).await?.is_some_and(|one| {
-            one.identity.awaits_backup && !one.replication.is_some_and(|set| set.has_contact())
-        });
+        let awaits_backup = find_store(&client, &instance).await?.is_some_and(is_awaiting_backup);
         // Always the same node, so that an interrupted restore leaves no data on another.
         let live =
             found.nodes.iter().filter(|node| node.is_self || node.status == MemberStatus::Alive);
@@ -246,7 +252,7 @@ impl StoreArgs {
         };
         let (node, copy, place, is_replicated) = match located {
             Ok((node, place, is_replicated)) => (node, None, place, is_replicated),
-            Err(error) if spec.keeps_office_copy() => {
+            Err(error) if spec.keeps_office_copy() && !error.is::<Electing>() => {
                 let Some((node, copy)) = self.find_copy(&asker, store, spec, &nodes).await? else {
                     if let Some(site) = self.site.named()
                         && let Ok(roster) = fetch_roster(&client).await
@@ -262,7 +268,9 @@ impl StoreArgs {
                     return Err(error);
                 };
                 if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
-                    bail!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);
+                    let refusal =
+                        anyhow!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);
+                    return Err(with_rebuild(refusal, &client, Some(&copy)).await);
                 }
                 eprintln!("wattle: using the {}", office_copy::origin(&copy, &nodes));
                 (node, Some(copy), String::new(), false)
@@ -288,7 +296,12 @@ impl StoreArgs {
             {
                 return Err(anyhow!(error.error).context(NotBegun).context(on_node()));
             }
-            lines => lines.with_context(on_node)?,
+            Err(error) => {
+                return Err(
+                    with_rebuild(anyhow!(error).context(on_node()), &client, copy.as_ref()).await
+                );
+            }
+            Ok(lines) => lines,
         };
         let mut has_begun = false;
         let interrupted =
@@ -305,7 +318,9 @@ impl StoreArgs {
                 DataLine::Failed(why) if !has_begun && Reason::NotLeading.matches(&why) => {
                     bail!(NotBegun)
                 }
-                DataLine::Failed(why) => return Err(anyhow!(why)),
+                DataLine::Failed(why) => {
+                    return Err(with_rebuild(anyhow!(why), &client, copy.as_ref()).await);
+                }
                 line => {
                     has_begun = true;
                     if !on_line(line)? {
@@ -381,6 +396,9 @@ impl StoreArgs {
                 );
             }
             if let Some(why) = problem {
+                if replicas.as_ref().is_some_and(ReplicaSet::has_majority) {
+                    bail!(Electing(shown(&why).to_string()));
+                }
                 bail!("{}", shown(&why));
             }
             bail!(
@@ -390,6 +408,29 @@ impl StoreArgs {
         };
         Ok((node.id, place, replicas.is_some()))
     }
+}
+
+fn is_awaiting_backup(store: DeclaredStore) -> bool {
+    store.identity.awaits_backup && !store.replication.is_some_and(|set| set.has_contact())
+}
+
+/// Adds the cause to an `error` of the office's `copy`, if that has answered because a rebuild is unfinished.
+async fn with_rebuild(
+    error: anyhow::Error,
+    client: &Client,
+    copy: Option<&OfficeCopy>,
+) -> anyhow::Error {
+    if let Some(OfficeCopy { instance, .. }) = copy
+        && let Some(command) = instance.rebuild_command()
+        && let Ok(Some(store)) = find_store(client, instance).await
+        && is_awaiting_backup(store)
+    {
+        return anyhow!(
+            "{instance} takes no writes until the rebuild of its site is finished. Once a new machine has joined, run \
+             `{command}` again; at an offline site, `wattle bundle setup` finishes it (the office's copy has answered: {error:#})"
+        );
+    }
+    error
 }
 
 /// The live node that serves `store`, among the nodes of one site or of the whole mesh. Its `elected` homes count

@@ -1,5 +1,6 @@
 //! Serves `wattle sql`, `wattle kv` and the backups of single stores on the node that has the store, and audits them.
 
+mod background_drop;
 mod conflicts;
 mod keyvalue;
 mod office_copy;
@@ -23,6 +24,7 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
+pub(crate) use self::background_drop::BackgroundDrop;
 pub use self::store_backup::format::{
     DataOrigin, Record as BackupRecord, Section, check_backup_head, read_backup,
 };

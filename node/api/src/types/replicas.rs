@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::deployment::StoreStatus;
 
 use crate::{KeptCopyInfo, ReplicaRole, StoreMode};
 
@@ -33,6 +34,13 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
+    /// Whether more than half of the voters respond and work.
+    pub fn has_majority(&self) -> bool {
+        let voters = self.members.iter().filter(|one| one.voter);
+        StoreStatus::of_working(voters.map(|one| (one.node, one.reachable && one.role.works())))
+            .serves()
+    }
+
     /// The epoch of its leader.
     pub fn serving_epoch(&self) -> Option<u64> {
         let leader = self.members.iter().find(|one| Some(one.node) == self.leader)?;

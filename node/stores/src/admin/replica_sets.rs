@@ -23,7 +23,6 @@ use wattle_node_api::{
 };
 
 use self::judge::Judge;
-pub(super) use self::judge::has_majority;
 use super::StoreAdmin;
 
 /// Timeout for a replica's report.
@@ -246,7 +245,7 @@ impl StoreAdmin {
                 // the leader's counted it as a voter. A second round shows that.
                 let is_doubtful = set.members.iter().any(|one| one.reachable && !one.role.works());
                 let may_change =
-                    has_majority(&set) || (is_doubtful && std::mem::take(&mut may_confirm));
+                    set.has_majority() || (is_doubtful && std::mem::take(&mut may_confirm));
                 if set.quorum || !may_change || is_last {
                     break set;
                 }

@@ -119,6 +119,10 @@ async fn a_stick_opens_and_updates_a_shop_that_sends_no_packet_and_its_sales_are
     let rebuilt: Value = office.wattle(&rebuild).await.json();
     let code = rebuilt["stick"]["new_site"]["code"].as_str().unwrap();
 
+    let write = ["sql", "chain/shop", "--cell", "ship", "DELETE FROM receipts"];
+    let why = office.wattle(&write).await.refused();
+    assert!(why.contains("until the rebuild of its site is finished"), "{why}");
+
     // A repetition that fails at its last step leaves the stick usable with that code.
     let obstacle = Path::new(stick.path()).join("wattle/ship.invitation.tmp");
     fs::create_dir(&obstacle).unwrap();

@@ -7,7 +7,6 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::{MergeState, MergeStatus};
 use wattle_contracts::record::{Replication, ReplicationMode};
 use wattle_contracts::wire;
-use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::health::list;
 use wattle_mesh_core::stores::has_lost_entries;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
@@ -85,7 +84,7 @@ impl Judge<'_> {
         };
         let mut set = self.set(nodes.into_iter().map(describe).collect());
         let leader = set.members.iter().find(|one| one.role == ReplicaRole::Leader);
-        set.leader = leader.map(|one| one.node).filter(|_| has_majority(&set));
+        set.leader = leader.map(|one| one.node).filter(|_| set.has_majority());
         set.quorum = set.leader.is_some();
         set.generation = best.map_or(0, |(_, status)| status.lineage.epoch().take_overs());
         let members: Vec<Member> = listed.iter().map(|one| one.member).collect();
@@ -192,7 +191,7 @@ impl Judge<'_> {
             if set.mode == ReplicationMode::EachSide {
                 return Some(format!("{instance} has no replica that serves: {}", all.join("; ")));
             }
-            if has_majority(set) {
+            if set.has_majority() {
                 all.push("its replicas are electing one".into());
                 return Some(format!("{instance} has no leader: {}", all.join("; ")));
             }
@@ -251,13 +250,6 @@ impl Judge<'_> {
     pub(super) fn name(&self, node: NodeId) -> String {
         self.view.node(node).and_then(|node| node.name.clone()).unwrap_or_else(|| node.short())
     }
-}
-
-/// Whether more than half of the voters respond and work.
-pub(in crate::admin) fn has_majority(set: &ReplicaSet) -> bool {
-    let voters = set.members.iter().filter(|one| one.voter);
-    StoreStatus::of_working(voters.map(|one| (one.node, one.reachable && one.role.works())))
-        .serves()
 }
 
 fn finish(set: ReplicaSet, is_placed: bool) -> ReplicaSet {

@@ -19,6 +19,8 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_node_api::{Base64Bytes, DataLine};
 
+use crate::data_access::BackgroundDrop;
+
 /// The version of the format.
 pub(crate) const VERSION: u32 = 1;
 
@@ -156,7 +158,7 @@ pub(crate) type Data = BoxStream<'static, Result<Bytes, String>>;
 /// A range of a file. Reading it blocks, and advances it.
 #[derive(Clone)]
 pub struct Section {
-    file: Arc<File>,
+    file: Arc<BackgroundDrop<File>>,
     start: u64,
     end: u64,
 }
@@ -164,7 +166,7 @@ pub struct Section {
 impl Section {
     /// All of `file`.
     pub(crate) fn of(file: File) -> io::Result<Self> {
-        Ok(Self { end: file.metadata()?.len(), file: Arc::new(file), start: 0 })
+        Ok(Self { end: file.metadata()?.len(), file: Arc::new(file.into()), start: 0 })
     }
 
     /// The number of its bytes.

@@ -19,6 +19,7 @@ use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::Reserve;
 
 use super::format::Section;
+use crate::data_access::BackgroundDrop;
 
 /// The folder in the data folder. A node's backup omits it.
 const FOLDER: &str = ".tmp-store-backups";
@@ -48,7 +49,7 @@ struct Upload {
 
 /// The bytes of an upload. Dropping it deletes them.
 pub(super) struct UploadedFile {
-    folder: TempDir,
+    folder: BackgroundDrop<TempDir>,
     /// The hash of the bytes so far.
     hasher: Mutex<Hasher>,
     replace: bool,
@@ -79,7 +80,7 @@ impl Uploads {
         // The data is on the disk twice until the restore ends.
         self.reserve.check(size.saturating_mul(2)).context("there is no room for the file")?;
         let hasher = Mutex::new(Hasher::new(&SHA256));
-        let file = Arc::new(UploadedFile { folder: self.scratch()?, hasher, replace });
+        let file = Arc::new(UploadedFile { folder: self.scratch()?.into(), hasher, replace });
         File::create(file.path())?;
         let (id, expires) = (SmallRng::from_os_rng().random(), Instant::now() + IDLE_TIMEOUT);
         let mut all = self.lock();
