@@ -18,8 +18,8 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, DeclaredStore,
-    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy,
-    PastState, ReplicaSet, SQL_QUESTION,
+    KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, PastState,
+    ReplicaSet, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -297,9 +297,12 @@ impl StoreArgs {
                 return Err(anyhow!(error.error).context(NotBegun).context(on_node()));
             }
             Err(error) => {
-                return Err(
-                    with_rebuild(anyhow!(error).context(on_node()), &client, copy.as_ref()).await
-                );
+                return Err(with_rebuild(
+                    anyhow!(error).context(on_node()),
+                    &client,
+                    copy.as_ref(),
+                )
+                .await);
             }
             Ok(lines) => lines,
         };

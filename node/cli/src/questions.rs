@@ -101,9 +101,19 @@ impl Asker {
         question: &str,
         arguments: &impl Serialize,
     ) -> Result<QuestionRequest, ClientError> {
-        let unsigned = |error: String| ClientError::Unsigned(error);
-        let arguments =
-            serde_json::to_string(arguments).map_err(|error| unsigned(error.to_string()))?;
+        let arguments = serde_json::to_string(arguments)
+            .map_err(|error| ClientError::Unsigned(error.to_string()))?;
+        self.question_in_json(node, target, question, arguments)
+    }
+
+    /// The same with `arguments` that are encoded already.
+    pub(super) fn question_in_json(
+        &self,
+        node: NodeId,
+        target: &ComponentId,
+        question: &str,
+        arguments: String,
+    ) -> Result<QuestionRequest, ClientError> {
         let asks = OperatorCall {
             mesh: self.mesh,
             to: node,
@@ -112,7 +122,12 @@ impl Asker {
             function: question,
             arguments: &arguments,
         };
-        let proof = self.key.as_ref().map(|key| sign(key, &asks)).transpose().map_err(unsigned)?;
+        let proof = self
+            .key
+            .as_ref()
+            .map(|key| sign(key, &asks))
+            .transpose()
+            .map_err(ClientError::Unsigned)?;
         let (target, question) = (target.clone(), question.to_owned());
         Ok(QuestionRequest { node, target, question, arguments, proof })
     }

@@ -7,6 +7,7 @@ mod check;
 mod conflicts;
 mod copy;
 #[cfg(feature = "sqlite")]
+mod databases;
 mod export;
 #[cfg(feature = "sqlite")]
 mod formats;

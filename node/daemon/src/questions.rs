@@ -16,7 +16,6 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
-use wattle_node_api::READ_ONLY_SQL_QUESTION;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
     ContinueStore, ContinueWith, FOLLOWERS_QUESTION, GO_BACK_QUESTION, IMPORT_STORE_QUESTION,
@@ -25,6 +24,7 @@ use wattle_node_api::{
     OUTBOX_QUESTION, PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep, SHOW_MESSAGE_QUESTION,
     SQL_QUESTION, TAKE_OVER_QUESTION, WAITING_QUESTION,
 };
+use wattle_node_api::{DATABASES_QUESTION, READ_ONLY_SQL_QUESTION};
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
 use wattle_node_base::running::Running;
@@ -148,6 +148,7 @@ impl QuestionService {
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
             BACKUP_STORE_QUESTION => self.data.answer_backup(question),
             RESTORE_STORE_QUESTION => self.data.answer_restore(question),
+            DATABASES_QUESTION => self.data.answer_databases(question),
             IMPORT_STORE_QUESTION => self.data.answer_import(question),
             OFFICE_COPIES_QUESTION => self.data.answer_copies(question),
             FOLLOWERS_QUESTION => self.followers.answer(question),
@@ -363,6 +364,7 @@ fn acts_on_declaration(question: &Question) -> bool {
         | "repair-store"
         | BACKUP_STORE_QUESTION
         | CONTINUE_STORE_QUESTION
+        | DATABASES_QUESTION
         | IMPORT_STORE_QUESTION
         | GO_BACK_QUESTION
         | KEY_VALUE_QUESTION

@@ -17,6 +17,8 @@ during_partition = "majority"
 [provider.plain]
 contract = "wattle:sql"
 on = { name = "b" }
+[provider.named]
+contract = "wattle:sql"
 [provider.carts]
 contract = "wasi:keyvalue"
 "#;
@@ -100,6 +102,8 @@ impl Shop {
 async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_unchanged() {
     let shop = Shop::open().await;
     databases_of_any_layout(&shop).await;
+    logs_that_lack_commits(&shop).await;
+    the_only_database_needs_no_name(&shop).await;
     migrations_travel_and_the_outbox_stays(&shop).await;
     price_lists(&shop).await;
     no_other_rows_are_lost(&shop).await;
@@ -129,12 +133,67 @@ async fn databases_of_any_layout(shop: &Shop) {
         shop.refuses("import shop/plain cut --replace", "truncated").await;
     }
 
-    shop.store("import shop/plain usual --database other").await.ok();
+    shop.refuses("import shop/plain usual --database other", "add --create-database").await;
+    shop.store("import shop/plain usual --database other --create-database").await.ok();
     shop.store("export shop/plain out.sql").await.ok();
     shop.refuses("export shop/plain out.sql", "exists").await;
     shop.store("import shop/plain out.sql --replace").await.ok();
     assert_eq!(shop.sql("shop/plain", PROBE).await, "green <tea>,3,8");
     shop.says("export shop/plain other.csv --database other --table goods", "2 rows").await;
+}
+
+async fn logs_that_lack_commits(shop: &Shop) {
+    const IMPORT: &str = "import shop/plain torn --replace";
+    const FRAME: usize = 24 + 4096;
+    let open = shop.legacy("live", "page_size = 4096");
+    let earlier = shop.read("live-wal").len();
+    open.execute_batch("INSERT INTO goods VALUES ('new', 'milk', 1)").unwrap();
+    let log = shop.read("live-wal");
+    let mut damaged = log.clone();
+    damaged[earlier - 100] ^= 1;
+
+    shop.mesh.write("torn", shop.read("live"));
+    for bad in [&log[..20], &log[..log.len() - 100], &log[..log.len() - FRAME], &damaged] {
+        shop.mesh.write("torn-wal", bad);
+        shop.refuses(IMPORT, "latest commits may be lost").await;
+    }
+
+    // Only the index shows a cut between two commits.
+    shop.mesh.write("torn-shm", shop.read("live-shm"));
+    for length in [0, earlier] {
+        shop.mesh.write("torn-wal", &log[..length]);
+        shop.refuses(IMPORT, "PRAGMA wal_checkpoint").await;
+    }
+    Connection::open(shop.mesh.folder().join("torn"))
+        .unwrap()
+        .execute_batch("PRAGMA wal_checkpoint")
+        .unwrap();
+    shop.store(IMPORT).await.ok();
+
+    // SQLite itself cuts a log that starts over.
+    open.execute_batch(
+        "PRAGMA journal_size_limit = 30000; PRAGMA wal_checkpoint; UPDATE goods SET price = 7",
+    )
+    .unwrap();
+    assert_eq!(shop.read("live-wal").len(), 30000);
+    shop.mesh.write("torn", shop.read("live"));
+    shop.mesh.write("torn-wal", shop.read("live-wal"));
+    shop.store(IMPORT).await.ok();
+    assert_eq!(shop.sql("shop/plain", "SELECT sum(price) FROM goods").await, "21.0");
+}
+
+async fn the_only_database_needs_no_name(shop: &Shop) {
+    shop.refuses("import shop/books usual --database defualt", "only default").await;
+
+    shop.mesh.write("days.sql", "CREATE TABLE days (day date);");
+    shop.store("import shop/named days.sql --database calendar").await.ok();
+    shop.mesh.write("days.csv", "day\n2027-01-30\n31.01.2027\n");
+    let answer = shop.store("import shop/named days.csv --table days").await;
+    assert!(answer.stderr.contains("line 3: the date `31.01.2027`"), "{}", answer.stderr);
+    shop.says("export shop/named days.csv --table days --replace", "2 rows").await;
+
+    shop.store("import shop/named days.sql --database second --create-database").await.ok();
+    shop.refuses("import shop/named days.sql", "--database: calendar, second").await;
 }
 
 async fn migrations_travel_and_the_outbox_stays(shop: &Shop) {
@@ -219,9 +278,11 @@ async fn no_other_rows_are_lost(shop: &Shop) {
         shop.mesh.write("kinds.csv", file);
         shop.refuses("import shop/plain kinds.csv --table kinds --replace", cause).await;
     }
-    for (dump, cause) in
-        [("BEGIN; COMMIT;", "no table"), ("CREATE TABLE t AS SELECT zeroblob(17e6);", "16 MiB")]
-    {
+    for (dump, cause) in [
+        ("BEGIN; COMMIT;", "no table"),
+        ("CREATE TABLE t (a);\r-- rows\rINSERT INTO t VALUES (1);\r", "carriage return"),
+        ("CREATE TABLE t AS SELECT zeroblob(17e6);", "16 MiB"),
+    ] {
         shop.mesh.write("bad.sql", dump);
         shop.refuses("import shop/plain bad.sql --replace", cause).await;
     }

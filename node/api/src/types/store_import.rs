@@ -7,6 +7,9 @@ use wattle_contracts::id::Digest;
 /// The question whose arguments are an [`ImportRequest`].
 pub const IMPORT_STORE_QUESTION: &str = "import-store";
 
+/// The question for the databases that have tables, without arguments. They arrive as [`DataLine::Keys`](crate::DataLine::Keys).
+pub const DATABASES_QUESTION: &str = "list-databases";
+
 /// The first or the last request of an import.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ImportRequest {

@@ -18,11 +18,13 @@ use wattle_node_stores::data_access::read_backup;
 use self::extractor::DatabaseExtractor;
 use super::backup::{Backup, Received, folder_of, receive};
 use super::bytes;
+use super::databases::KnownDatabases;
 use super::formats::{ContentArgs, Format, csv, dump, entries_of, sqlite_file};
 use super::office_copy::marked;
 use super::scratch::Scratch;
 use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
+use crate::site::declared_app;
 
 const NOT_EXPORTED: &str = "nothing was exported";
 
@@ -43,7 +45,7 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    pub(super) async fn run(self) -> Result<()> {
+    pub(super) async fn run(mut self) -> Result<()> {
         let store = &self.store;
         let path = self.file.display();
         let kind = self.at.kind_of(store).await?;
@@ -57,6 +59,15 @@ impl Export {
             None => Format::Backup,
         };
         self.content.check(format, store, &kind)?;
+        if kind.is_sql() && format != Format::Backup && self.content.database.is_none() {
+            let app = declared_app(&self.at.node.client()?, store).await?;
+            let mut known = KnownDatabases::declared(app.as_ref(), store);
+            // A history, the office's copy and Wattle 0.3 don't list databases. Any other failure recurs in the backup.
+            if self.at.moment.is_none() {
+                _ = known.add_stored(&self.at).await;
+            }
+            self.content.database = Some(known.choose(None)?);
+        }
         self.check_file()?;
 
         let scratch = Scratch::new_in(folder_of(&self.file))?;

@@ -45,9 +45,9 @@ pub(super) struct ContentArgs {
     /// The table of a CSV file.
     #[arg(long, value_name = "NAME")]
     pub(super) table: Option<String>,
-    /// The database, as components name it [default: default].
+    /// The database, as components name it [default: default, or the only one].
     #[arg(long, value_name = "NAME")]
-    database: Option<String>,
+    pub(super) database: Option<String>,
     /// The format, if the file does not show it.
     #[arg(long)]
     format: Option<Format>,

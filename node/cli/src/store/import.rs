@@ -17,6 +17,7 @@ use wattle_node_providers::sql::{APP_TABLES, drop_outbox, record_migrations, rec
 
 use super::backup::{Restore, note_inbox};
 use super::bytes;
+use super::databases::KnownDatabases;
 use super::formats::csv::{self, Column, DecimalMark, Style};
 use super::formats::{ContentArgs, Format, dump, entries_of, sqlite_file};
 use super::scratch::Scratch;
@@ -43,6 +44,9 @@ pub(crate) struct Import {
     /// Delete the data that the file lacks: that of the database, or with --table the other rows.
     #[arg(long)]
     replace: bool,
+    /// Create the database of --database, although the store has others.
+    #[arg(long, requires = "database")]
+    create_database: bool,
     /// The last of the app's migrations that the database has already, by number or name, or `none`. Later ones then run.
     #[arg(long, value_name = "N")]
     at_migration: Option<String>,
@@ -54,7 +58,7 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    pub(super) async fn run(self) -> Result<()> {
+    pub(super) async fn run(mut self) -> Result<()> {
         let store = &self.store;
         let format = self.content.format_of(&self.file).with_context(|| self.refusal())?;
         let app = declared_app(&self.at.node.client()?, store).await?;
@@ -66,6 +70,12 @@ impl Import {
             "--at-migration is only for SQLite files and dumps"
         );
         ensure!(format == Format::Csv || self.decimal.is_none(), "--decimal is only for CSV");
+
+        if spec.kind.is_sql() && format != Format::Backup && !self.create_database {
+            let mut known = KnownDatabases::declared(app.as_ref(), store);
+            known.add_stored(&self.at).await?;
+            self.content.database = Some(known.choose(self.content.database.as_deref())?);
+        }
 
         let scratch = Scratch::new_in(&std::env::temp_dir())?;
         let converted = scratch.file("import");

@@ -6,6 +6,8 @@ use std::io::{self, Read as _, Seek as _};
 use anyhow::{Context as _, Result, bail};
 use futures::TryStreamExt as _;
 use ring::digest::{Context as Hasher, SHA256};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_node_api::{Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep};
 
@@ -29,22 +31,36 @@ impl Upload<'_> {
     pub(super) async fn send(&self, file: &File, size: u64) -> Result<Digest> {
         let (asker, node) = self.at.connect(self.home, self.store).await?;
         let mut progress = TransferProgress::new("sent", Some(size));
-        let mut hasher = Hasher::new(&SHA256);
 
-        for part in parts(file, size)? {
-            let part = part.context("can't read the file")?;
-            let length = part.len();
-            hasher.update(&part);
+        // The next part is read, hashed and encoded while the node stores the previous one.
+        let (ready, mut steps) = mpsc::channel(1);
+        let file = file.try_clone()?;
+        let upload = self.id;
+        let digest = spawn_blocking(move || {
+            let mut hasher = Hasher::new(&SHA256);
+            for part in parts(&file, size)? {
+                let part = part.context("can't read the file")?;
+                let length = part.len();
+                hasher.update(&part);
 
-            let step = RestoreStep::Part { upload: self.id, data: Base64Bytes(part) };
-            let lines = asker.ask(node, self.store, RESTORE_STORE_QUESTION, &step).await?;
+                let step = RestoreStep::Part { upload, data: Base64Bytes(part) };
+                ready.blocking_send((serde_json::to_string(&step)?, length))?;
+            }
+            anyhow::Ok(Digest::from_bytes(hasher.finish().as_ref().try_into()?))
+        });
+
+        while let Some((step, length)) = steps.recv().await {
+            // It is signed only now: a signature expires, and the previous part may have taken minutes.
+            let question =
+                asker.question_in_json(node, self.store, RESTORE_STORE_QUESTION, step)?;
+            let lines = asker.client().post_lines("/v1/questions", &question).await?;
             match lines.try_collect::<Vec<DataLine>>().await?.pop() {
                 Some(DataLine::Done) => progress.add(length),
                 Some(DataLine::Failed(why)) => bail!(why),
                 _ => bail!("the upload was interrupted: run the command again"),
             }
         }
-        Ok(Digest::from_bytes(hasher.finish().as_ref().try_into()?))
+        digest.await?
     }
 }
 

@@ -64,7 +64,7 @@ sales_are_queued() {
 has_no_unbooked_sales() { await '^0' wattle store sql chain/shop --csv 'SELECT count(*) FROM wattle_outbox'; }
 
 # Brings the spreadsheet into the catalogue.
-import_prices() { wattle store import chain/catalogue prices.csv --database catalogue --table prices; }
+import_prices() { wattle store import chain/catalogue prices.csv --table prices; }
 
 # stock_is right|wrong SITE...: waits for that state. Nothing is ever delivered, so each receipt takes the stock one below zero.
 stock_is() {

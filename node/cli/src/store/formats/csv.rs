@@ -30,11 +30,14 @@ pub(in crate::store) struct Column {
     kind: Kind,
     /// Whether it is `NOT NULL`, and no part of the primary key.
     is_required: bool,
+    /// Whether its type is `date` or `datetime`.
+    is_date: bool,
 }
 
 impl Column {
     pub(in crate::store) fn new(name: &str, declared_type: &str, is_required: bool) -> Self {
-        Self { name: name.to_owned(), kind: Kind::of(declared_type), is_required }
+        let is_date = declared_type.to_ascii_lowercase().starts_with("date");
+        Self { name: name.to_owned(), kind: Kind::of(declared_type), is_required, is_date }
     }
 
     /// The query for the arguments of [`Self::new`], for each column of `table` that is not generated.

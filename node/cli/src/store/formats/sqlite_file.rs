@@ -1,5 +1,7 @@
 //! SQLite files of other programs, and the changes that they need in order to become a store's database.
 
+mod log;
+
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read as _};
 use std::path::{Path, PathBuf};
@@ -16,10 +18,6 @@ use crate::output::{counted, shown};
 
 /// The first bytes of a database.
 pub(super) const MAGIC: &[u8] = b"SQLite format 3\0";
-
-/// The sizes of the headers in a write-ahead log: <https://sqlite.org/walformat.html>.
-const LOG_HEADER_BYTES: u64 = 32;
-const FRAME_HEADER_BYTES: u64 = 24;
 
 /// The layout of a store's database, for a file that is yet to be written.
 const LAYOUT: &str = "PRAGMA page_size = 4096; PRAGMA auto_vacuum = INCREMENTAL";
@@ -60,20 +58,21 @@ pub(in crate::store) fn read(from: &Path, to: &Path) -> Result<()> {
     const DAMAGED: &str = "it is truncated or damaged";
 
     let copy = beside(to, "-original");
-    let size = copy_with_log(&from.canonicalize()?, &copy)?;
-    let log_size = beside(&copy, "-wal").metadata().map_or(0, |log| log.len());
+    let from = from.canonicalize()?;
+    let size = copy_with_log(&from, &copy)?;
     let database = open(&copy).context(DAMAGED)?;
-    // This moves the log into the file.
+    ensure!(
+        log::is_complete(&database, &copy).context(DAMAGED)?,
+        "its -wal is truncated, damaged or missing, so the latest commits may be lost: copy the files again while no program \
+         uses them. If that program has crashed, or to go on without those commits, first run: sqlite3 {} 'PRAGMA wal_checkpoint'",
+        from.display()
+    );
     database.execute_batch("PRAGMA journal_mode = DELETE").context(DAMAGED)?;
     let layout = "SELECT * FROM pragma_page_size, pragma_encoding";
     let (page_size, encoding): (u32, String) =
         database.query_row(layout, [], |row| row.try_into()).context(DAMAGED)?;
     // SQLite would read the missing part of a page as zeros.
     ensure!(size.is_multiple_of(page_size.into()), "it is truncated: it ends within a page");
-    // A crash leaves such a log too.
-    if log_size > 0 && log_size % (u64::from(page_size) + FRAME_HEADER_BYTES) != LOG_HEADER_BYTES {
-        warn("the -wal ends within a page; if it was truncated, the latest commits are missing");
-    }
 
     if encoding != "UTF-8" {
         let script = beside(to, ".sql");
@@ -205,8 +204,10 @@ fn copy_with_log(from: &Path, to: &Path) -> Result<u64> {
     );
 
     let size = copy("")?;
-    if beside(from, "-wal").exists() {
-        copy("-wal").context("can't copy its -wal")?;
+    for suffix in ["-wal", "-shm"] {
+        if beside(from, suffix).exists() {
+            copy(suffix).with_context(|| format!("can't copy its {suffix}"))?;
+        }
     }
     ensure!(
         state() == before,

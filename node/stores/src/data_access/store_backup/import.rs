@@ -15,11 +15,30 @@ use wattle_node_base::question::Question;
 use wattle_node_local::timestamp;
 use wattle_node_providers::sql::{Databases, FileImport, RowCounts};
 
-use super::load::has_rows;
-use super::{Contents, ServedStore, lines_of, names_of};
+use super::load::{has_rows, tables_of};
+use super::{ALL_PARTS, Contents, ServedStore, lines_of, names_of};
 use crate::data_access::{DataAccess, channel_response, invalid};
 
 impl DataAccess {
+    /// Lists the databases that have tables.
+    pub fn answer_databases(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let store = self.served_store(&question.target)?;
+        self.admit(question, ALL_PARTS, "ls".into())?;
+
+        Ok(channel_response(lines_of(move |_| async move {
+            let mut used = Vec::new();
+            if let Contents::Databases(all) = store.open().await? {
+                for name in names_of(&*all)? {
+                    // A damaged one counts too.
+                    if !tables_of(&*all, &name).await.is_ok_and(|tables| tables.is_empty()) {
+                        used.push(name);
+                    }
+                }
+            }
+            Ok(Some(DataLine::Keys(used)))
+        })))
+    }
+
     /// Executes an [`ImportRequest`]. An import that has begun to write continues if the operator disconnects.
     pub fn answer_import(&self, question: &Question) -> Result<BodyStream, CallError> {
         let store = self.served_store(&question.target)?;

@@ -15,6 +15,7 @@ use wattle_node_providers::sql::{APP_TABLES, Databases};
 
 use super::format::{Record, Section};
 use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
+use crate::data_access::BackgroundDrop;
 use crate::keys::KeyWriter;
 
 /// Restores `backup`, and returns the number of keys, databases or objects that it has written.
@@ -110,16 +111,28 @@ pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Re
     Ok(())
 }
 
-pub(super) async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool> {
-    let query = |text: String| {
-        all.run(database, SqlStatement { text, parameters: Vec::new(), returns_rows: true })
-    };
-    let SqlReply::Rows(tables) = query(APP_TABLES.into()).await? else {
+/// The names of the app's tables.
+pub(super) async fn tables_of(all: &dyn Databases, database: &str) -> Result<Vec<SqlValue>> {
+    let SqlReply::Rows(tables) = all.run(database, query(APP_TABLES.into())).await? else {
         bail!("the tables of `{database}` can't be listed")
     };
-    for table in tables.rows.into_iter().flatten() {
+    Ok(tables.rows.into_iter().flatten().collect())
+}
+
+fn query(text: String) -> SqlStatement {
+    SqlStatement { text, parameters: Vec::new(), returns_rows: true }
+}
+
+pub(super) async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool> {
+    for table in tables_of(all, database).await? {
         let SqlValue::Text(table) = table else { continue };
-        match query(format!("SELECT 1 FROM \"{}\" LIMIT 1", table.replace('"', "\"\""))).await {
+        match all
+            .run(
+                database,
+                query(format!("SELECT 1 FROM \"{}\" LIMIT 1", table.replace('"', "\"\""))),
+            )
+            .await
+        {
             Ok(SqlReply::Rows(found)) if found.rows.is_empty() => {}
             // A virtual table that can't be scanned may have rows.
             Err(error) if error.kind != SqlErrorKind::Syntax => return Err(error.into()),
@@ -230,7 +243,7 @@ async fn import(
     name: &str,
     bytes: Option<Section>,
 ) -> Result<()> {
-    let folder = uploads.scratch()?;
+    let folder = BackgroundDrop::from(uploads.scratch()?);
     let path = folder.path().join("database");
     let mut file = File::create(&path)?;
     if let Some(mut bytes) = bytes {

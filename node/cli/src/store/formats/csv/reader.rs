@@ -10,7 +10,7 @@ use rusqlite::types::Value;
 use super::Column;
 use super::number::DecimalMark;
 use super::records::{Field, Record, Records};
-use super::value::{Kind, NULL, Style, is_number, unmark};
+use super::value::{Kind, NULL, Style, is_local_date, is_number, unmark};
 use crate::site::sheet::cell::excerpt;
 use crate::site::sheet::{MAX_TITLE_ROWS, SEPARATORS};
 use crate::store::formats::TextFile;
@@ -86,6 +86,7 @@ impl<'a> Reader<'a> {
     fn survey(&mut self, is_new: bool) -> Result<()> {
         let mut surveys = vec![Survey::default(); self.columns.len()];
         let mut totals_line = None;
+        let mut local_date = None;
         self.for_each_record(&mut |line, fields| {
             let label = fields
                 .iter()
@@ -94,6 +95,9 @@ impl<'a> Reader<'a> {
             totals_line =
                 TOTALS.iter().any(|total| label.eq_ignore_ascii_case(total)).then_some(line);
             for ((survey, column), field) in surveys.iter_mut().zip(self.columns()).zip(fields) {
+                if column.is_date && local_date.is_none() && is_local_date(&field.text) {
+                    local_date = Some((line, field.text.clone()));
+                }
                 let may_be_quoted = !self.style.is_raw && (is_new || column.kind.is_number());
                 if column.kind == Kind::Text || (field.is_quoted && !may_be_quoted) {
                     survey.has_text = true;
@@ -104,6 +108,12 @@ impl<'a> Reader<'a> {
             Ok(())
         })?;
 
+        if let Some((line, date)) = local_date {
+            eprintln!(
+                "wattle: warning: line {line}: the date `{}` is stored as it is written, but SQLite sorts and compares only dates like 2027-01-31",
+                excerpt(&date)
+            );
+        }
         if let Some(line) = totals_line {
             eprintln!(
                 "wattle: warning: line {line} looks like a row of totals, and is read like any other"

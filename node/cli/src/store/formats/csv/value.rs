@@ -175,6 +175,20 @@ pub(super) fn is_number(text: &str) -> bool {
     is_written_so && !(is_code(text) || has_leading_zero || is_phone_number || is_address)
 }
 
+/// Whether the date `text` is in none of the forms that SQLite reads: ISO 8601, Unix time, or a Julian day.
+pub(super) fn is_local_date(text: &str) -> bool {
+    let text = text.trim().trim_start_matches('\'');
+    match text.parse::<f64>() {
+        // A spreadsheet counts the days since 1900.
+        Ok(number) => (10_000.0..100_000.0).contains(&number),
+        Err(_) => {
+            !text.is_empty()
+                && text != NULL
+                && !matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..])
+        }
+    }
+}
+
 /// Whether a spreadsheet has written `text` in place of a value. It never writes a small `e`.
 fn is_damaged(text: &str) -> bool {
     !text.contains(['e', '\n']) && cell::damage(text).is_some()

@@ -74,7 +74,20 @@ impl<R: BufRead> Statements<R> {
             if bytes.contains(&0) {
                 return Err(invalid("there is a null character"));
             }
-            within = bytes.iter().copied().fold(within, Within::after);
+            let mut previous = 0;
+            for &byte in &bytes {
+                // SQLite would take the rest of the file for a part of the comment.
+                if within == Within::Until(b'\n')
+                    && previous == b'\r'
+                    && !matches!(byte, b'\r' | b'\n')
+                {
+                    return Err(invalid(
+                        "a comment ends with a carriage return alone: save the file with LF or CRLF line endings",
+                    ));
+                }
+                within = within.after(byte);
+                previous = byte;
+            }
             text.push_str(str::from_utf8(&bytes).map_err(|_| invalid("the text is not UTF-8"))?);
         }
         Ok(true)
