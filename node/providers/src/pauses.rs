@@ -3,15 +3,19 @@
 //! Without a pause, a read loads one counter, and a write raises it until it ends. A pause marks that counter, which sends
 //! new requests to the store's lock, and waits for the counted writes. Stores may share a counter, but never a lock.
 
+mod imports;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
 use tokio::time::{sleep, timeout};
 use wattle_contracts::id::ComponentId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+pub use self::imports::LocalData;
 
 /// Maximum wait for the writes in progress.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,6 +35,7 @@ pub struct Pauses {
     /// The writes and pauses in progress, by one byte of the hash of a store's name.
     counters: [AtomicU64; 256],
     locks: Mutex<BTreeMap<ComponentId, Arc<RwLock<()>>>>,
+    rollback_wanted: Notify,
 }
 
 /// A request's permission to use a store.
@@ -51,13 +56,17 @@ impl Drop for Count<'_> {
 
 impl Default for Pauses {
     fn default() -> Self {
-        Self { counters: [const { AtomicU64::new(0) }; 256], locks: Mutex::default() }
+        Self {
+            counters: [const { AtomicU64::new(0) }; 256],
+            locks: Mutex::default(),
+            rollback_wanted: Notify::new(),
+        }
     }
 }
 
 impl Pauses {
     /// Waits for the end of any pause of `store`. If the request `may_write`, none begins until the result is dropped.
-    pub async fn pass(&self, store: &ComponentId, may_write: bool) -> Pass<'_> {
+    async fn pass(&self, store: &ComponentId, may_write: bool) -> Pass<'_> {
         let counter = self.counter_of(store);
         if may_write {
             let before = counter.fetch_add(WRITE, Ordering::AcqRel);

@@ -23,7 +23,7 @@ pub use database::Database;
 pub(crate) use database::{DamagedPage, catch_damage};
 pub use gate::{GatePass, GateSeal, StoreGate, StoreSealed};
 pub use kept_copies::KeptCopy;
-pub use keyvalue::{Access, Change, KeyGap, KeySnapshot, ReplicaRows, RowRange};
+pub use keyvalue::{Access, Change, IMPORT_JOURNAL, KeyGap, KeySnapshot, ReplicaRows, RowRange};
 pub use keyvalue::{
     Departure, Handoff, KeyOf, KeyValueTables, MergeRows, MergeSnapshot, MergeStep, MergeTables,
     Outside, Row, Sender, StoreAway, StoreReadError,

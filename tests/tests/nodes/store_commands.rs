@@ -99,7 +99,13 @@ impl Store<'_> {
         });
         self.run(&["export", id, &export]).await;
         self.write("mistake").await;
-        self.run(&["import", id, &export, "--replace"]).await;
+        let imported = self.node.verb(["store", "import", id, &export, "--replace"]).await;
+        assert_eq!(
+            imported.stderr.contains("not atomic"),
+            self.mode == "each-side",
+            "{imported:?}"
+        );
+        imported.ok();
         assert_eq!(self.contents().await, expected, "{id} is imported");
 
         next.write("other").await;

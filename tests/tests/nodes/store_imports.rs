@@ -3,9 +3,10 @@
 use std::fs;
 
 use rusqlite::Connection;
-use wattle_tests::command::Answer;
+use wattle_contracts::id::Digest;
+use wattle_tests::command::{Answer, run};
 use wattle_tests::node::meet;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
 const MANIFEST: &str = r#"app = "shop"
@@ -19,6 +20,12 @@ contract = "wattle:sql"
 on = { name = "b" }
 [provider.named]
 contract = "wattle:sql"
+[provider.sessions]
+contract = "wasi:keyvalue"
+replicas = 2
+during_partition = "majority"
+[provider.photos]
+contract = "wasi:blobstore"
 [provider.carts]
 contract = "wasi:keyvalue"
 "#;
@@ -100,7 +107,7 @@ impl Shop {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_unchanged() {
-    let shop = Shop::open().await;
+    let mut shop = Shop::open().await;
     databases_of_any_layout(&shop).await;
     logs_that_lack_commits(&shop).await;
     the_only_database_needs_no_name(&shop).await;
@@ -108,6 +115,7 @@ async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_u
     price_lists(&shop).await;
     no_other_rows_are_lost(&shop).await;
     keys(&shop).await;
+    crashes_are_rolled_back(&mut shop).await;
 }
 
 async fn databases_of_any_layout(shop: &Shop) {
@@ -301,4 +309,54 @@ async fn keys(shop: &Shop) {
     let expected = "bucket,key,value,expires_at\n\"default\",\"007\",\\x00ff,\n\"default\",\"anna\",\"=tea\",\n";
     assert_eq!(String::from_utf8(shop.read("raw.csv")).unwrap(), expected);
     shop.refuses("import shop/carts usual", "must be a backup or CSV").await;
+}
+
+/// A backup with `count` keys or objects, which all have this `value`.
+fn entries(contract: &str, count: u32, value: &str) -> String {
+    let mut text = format!(
+        r#"{{"wattle-store-backup":1,"contract":"{contract}","store":"a/b","taken_at":""}}"#
+    ) + "\n";
+    let entry = if contract == "wasi:blobstore" {
+        text.push_str("[{\"container\":\"c\"},0]\n");
+        r#""object":{"container":"c","name""#
+    } else {
+        r#""key":{"bucket":"default","key""#
+    };
+    for number in 0..count {
+        text.push_str(&format!("[{{{entry}:\"{number}\"}}}},{}]\n{value}", value.len()));
+    }
+    format!("{text}\n{}\n", Digest::of(text.as_bytes()))
+}
+
+async fn crashes_are_rolled_back(shop: &mut Shop) {
+    for (store, contract, count) in
+        [("shop/sessions", "wasi:keyvalue", 60_000), ("shop/photos", "wasi:blobstore", 10_000)]
+    {
+        let few = shop.mesh.write("few", entries(contract, 3, "earlier"));
+        shop.nodes[0].verb(["store", "restore", few.to_str().unwrap(), store]).await.ok();
+
+        let many = shop.mesh.write("many", entries(contract, count, "later"));
+        let import =
+            shop.nodes[0].command(["store", "import", store, many.to_str().unwrap(), "--replace"]);
+        let import = tokio::spawn(run(import));
+        let line = format!("an import is replacing the data of {store}");
+        tokio::select! {
+            () = shop.nodes[0].has_logged(&line) => {}
+            () = shop.nodes[1].has_logged(&line) => {}
+        }
+        shop.nodes.iter_mut().for_each(TestNode::kill);
+        assert_ne!(import.await.unwrap().code, Some(0));
+        for node in &mut shop.nodes {
+            node.restart().await;
+        }
+
+        eventually("the store serves", PATIENCE, async || {
+            let answer = shop.store(&format!("backup {store} after")).await;
+            holds(answer.code == Some(0), &answer.stderr)
+        })
+        .await;
+        let after = String::from_utf8(shop.read("after")).unwrap();
+        assert_eq!(["earlier", "later"].map(|value| after.matches(value).count()), [3, 0]);
+        shop.store(&format!("import {store} few --replace")).await.ok();
+    }
 }

@@ -88,6 +88,9 @@ pub enum RestoreStep {
         /// Whether the client reads a [`DataLine::StoreId`].
         #[serde(default)]
         wants_id: bool,
+        /// Whether the client reads a [`DataLine::Atomic`].
+        #[serde(default)]
+        wants_atomic: bool,
     },
     /// Sends the next bytes.
     Part {
@@ -102,6 +105,9 @@ pub enum RestoreStep {
         upload: u64,
         /// The digest of all its bytes.
         digest: Digest,
+        /// Whether it is written as a whole or not at all. Only after a [`DataLine::Atomic`].
+        #[serde(default)]
+        is_atomic: bool,
     },
 }
 
@@ -132,6 +138,8 @@ pub enum DataLine {
     OtherBuckets(Vec<String>),
     /// The id under which the node receives a backup.
     Upload(u64),
+    /// The node can write that backup as a whole or not at all.
+    Atomic,
     /// The effect of an import on a table.
     Imported(crate::ImportedRows),
     /// The id of the store that a backup is restored into.

@@ -60,6 +60,16 @@ pub(super) struct Received {
     pub(super) copy: Option<OfficeCopy>,
 }
 
+/// The response to a [`RestoreStep`].
+#[derive(Default)]
+struct StepReply {
+    /// The id of the upload, or the number of entries.
+    number: u64,
+    /// The id of the store.
+    id: Option<String>,
+    is_atomic: bool,
+}
+
 impl Backup {
     pub(super) async fn run(self) -> Result<()> {
         let (outcome, text) = self.write().await?;
@@ -116,10 +126,7 @@ impl Restore {
 
     /// Restores the store, and returns the outcome as JSON and as text. If it `must_wait` for a backup, no other is touched.
     pub(super) async fn fill(&self, must_wait: bool) -> Result<(Value, String)> {
-        self.fill_noting(must_wait, |other| {
-            eprintln!("note: the backup is of another store: {other}")
-        })
-        .await
+        self.fill_noting(must_wait, note_other_store).await
     }
 
     /// The same, and calls `on_other` with the store of the backup if that is another one.
@@ -127,6 +134,21 @@ impl Restore {
         &self,
         must_wait: bool,
         on_other: fn(&str),
+    ) -> Result<(Value, String)> {
+        self.load(must_wait, on_other, None).await
+    }
+
+    /// Restores the store as a whole or not at all. If its node can't, prints this `warning` first.
+    pub(super) async fn import(&self, warning: &str) -> Result<Value> {
+        Ok(self.load(false, note_other_store, Some(warning)).await?.0)
+    }
+
+    /// With a warning for the case that it is `not_atomic`, it asks for an atomic restore.
+    async fn load(
+        &self,
+        must_wait: bool,
+        on_other: fn(&str),
+        not_atomic: Option<&str>,
     ) -> Result<(Value, String)> {
         let (store, path) = (&self.store, self.file.display());
         let failed = || format!("can't read {path}");
@@ -144,9 +166,20 @@ impl Restore {
         let unit = unit(app.as_ref(), store);
         let awaiting = self.at.awaiting_home(store).await?;
         let home = awaiting.as_ref().map(|(node, _)| *node);
-        let (upload, id) = self
-            .step(home, RestoreStep::Begin { size, replace: self.replace, wants_id: true })
+        let StepReply { number: upload, id, is_atomic } = self
+            .step(
+                home,
+                RestoreStep::Begin {
+                    size,
+                    replace: self.replace,
+                    wants_id: true,
+                    wants_atomic: not_atomic.is_some(),
+                },
+            )
             .await?;
+        if let Some(warning) = not_atomic.filter(|_| !is_atomic && home.is_none()) {
+            eprintln!("wattle: warning: {warning}");
+        }
 
         let sending = Upload { at: &self.at, store, home, id: upload };
         sending.send(&file, size).await.context("nothing was restored")?;
@@ -157,7 +190,8 @@ impl Restore {
             "`{store}` no longer waits for a backup, so nothing was restored; see: wattle store ls"
         );
         let writing = spinner("writing to the store");
-        let (entries, _) = self.step(home, RestoreStep::Finish { upload, digest }).await?;
+        let entries =
+            self.step(home, RestoreStep::Finish { upload, digest, is_atomic }).await?.number;
         drop(writing);
         // Only now, so that no app writes to the store while it is empty.
         if let Some((node, instance)) = &awaiting {
@@ -178,26 +212,31 @@ impl Restore {
     pub(super) async fn upload(&self, home: Option<NodeId>) -> Result<(u64, Digest)> {
         let file = File::open(&self.file)?;
         let size = file.metadata()?.len().saturating_sub(TRAILER_BYTES as u64);
-        let begin = RestoreStep::Begin { size, replace: self.replace, wants_id: false };
-        let (id, _) = self.step(home, begin).await?;
+        let begin = RestoreStep::Begin {
+            size,
+            replace: self.replace,
+            wants_id: false,
+            wants_atomic: false,
+        };
+        let id = self.step(home, begin).await?.number;
         let upload = Upload { at: &self.at, store: &self.store, home, id };
         Ok((id, upload.send(&file, size).await?))
     }
 
-    /// Executes `step`, on `home` if that is given. Returns the number and any store id in its response.
-    async fn step(&self, home: Option<NodeId>, step: RestoreStep) -> Result<(u64, Option<String>)> {
-        let mut id = None;
-        let mut number = 0;
+    /// Executes `step`, on `home` if that is given.
+    async fn step(&self, home: Option<NodeId>, step: RestoreStep) -> Result<StepReply> {
+        let mut reply = StepReply::default();
         let mut on_line = |line| {
             match line {
-                DataLine::Upload(found) | DataLine::Entries(found) => number = found,
-                DataLine::StoreId(found) => id = Some(found),
+                DataLine::Upload(found) | DataLine::Entries(found) => reply.number = found,
+                DataLine::StoreId(found) => reply.id = Some(found),
+                DataLine::Atomic => reply.is_atomic = true,
                 _ => {}
             }
             Ok(true)
         };
         self.at.ask_at(home, &self.store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
-        Ok((number, id))
+        Ok(reply)
     }
 }
 
@@ -230,6 +269,10 @@ pub(super) async fn receive(
     let copy =
         at.ask(store, (BACKUP_STORE_QUESTION, &BackupQuery { raw: true }), &mut on_line).await?;
     Ok(Received { entries, size, copy })
+}
+
+fn note_other_store(other: &str) {
+    eprintln!("note: the backup is of another store: {other}");
 }
 
 /// The store of the backup in `file`, if that is known to differ from `store`, which has this `id`.

@@ -8,7 +8,7 @@ use clap::Args;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{Migration, ProviderSpec};
+use wattle_contracts::record::{Migration, ProviderSpec, ReplicationMode};
 use wattle_node_api::{
     DataLine, IMPORT_STORE_QUESTION, ImportRequest, ImportStep, ImportedRows, SQL_QUESTION,
     SqlCell, SqlQuery,
@@ -124,7 +124,22 @@ impl Import {
             replace: self.replace,
             at: self.at.clone(),
         };
-        let (outcome, _) = restore.fill(false).await?;
+        let store = &self.store;
+        let warning = if spec.kind.is_sql() {
+            format!("each database of `{store}` is replaced as a whole, but one after the other")
+        } else {
+            let why = if !spec.kind.is_stateful() {
+                "is not embedded"
+            } else if spec.replication_mode() == Some(ReplicationMode::EachSide) {
+                "takes writes on each side"
+            } else {
+                "was switched, or has a node that may run Wattle 0.3"
+            };
+            format!(
+                "`{store}` {why}, so this import is not atomic: apps see the entries arrive, and a failure leaves a part of them"
+            )
+        };
+        let outcome = restore.import(&warning).await?;
         Ok(entries_of(&outcome, &spec.kind))
     }
 

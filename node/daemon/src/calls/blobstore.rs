@@ -18,6 +18,7 @@ use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::blobstore::{body_of, data_of, limited, serve};
+use wattle_node_providers::pauses::LocalData;
 use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::{BlobAnswer, BlobData, CallContext, MovingDeadline};
 
@@ -93,7 +94,9 @@ impl CallRouter {
         request: BlobRequest,
         data: Option<BlobData>,
     ) -> Result<BlobAnswer, CallError> {
-        let _pass = self.providers.pauses().pass(provider, true).await;
+        let folder = self.state.provider_files().of(provider);
+        let _pass =
+            self.providers.pauses().admit(provider, LocalData::Blobs(&folder), true).await?;
         serve(&*self.providers, (provider, server), request, data).await
     }
 

@@ -75,6 +75,7 @@ impl Node {
         tasks.spawn(check_backends(self.providers.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(follow_migrations(self.providers.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(self.data.clone().follow_restores(mesh.clone(), stop.clone()));
+        tasks.spawn(self.data.clone().roll_back_imports(stop.clone()));
         let driver = UpdateDriver {
             state: self.state.clone(),
             refresher: self.refresher.clone(),

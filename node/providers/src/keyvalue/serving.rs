@@ -17,7 +17,7 @@ use super::embedded::{EmbeddedStore, Handled};
 use super::{Attempt, AttemptOutcome, KeyPage, Store};
 use crate::backends::{BackendSource, Service};
 use crate::error::BackendError;
-use crate::pauses::Pauses;
+use crate::pauses::{LocalData, Pauses};
 use crate::replication::ReplicaAccess;
 
 /// Maximum length of a chain of switched stores that is followed.
@@ -144,7 +144,9 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         backend: StoreBackend<'_>,
         request: KeyValueRequest,
     ) -> Result<StoreOutcome, CallError> {
-        let _pass = self.0.restore_pauses().pass(store, request.operation.is_write()).await;
+        let data = LocalData::Keys(self.0.tables());
+        let _pass =
+            self.0.restore_pauses().admit(store, data, request.operation.is_write()).await?;
         if let Some(end) = self.0.hold_end(store) {
             end.await?;
             if !self.serves(&self.0.desired_state(), store) {
@@ -173,7 +175,14 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         request: KeyValueRequest,
         attempt: Attempt,
     ) -> AttemptOutcome {
-        let _pass = self.0.restore_pauses().pass(store, request.operation.is_write()).await;
+        let data = LocalData::Keys(self.0.tables());
+        let _pass =
+            match self.0.restore_pauses().admit(store, data, request.operation.is_write()).await {
+                Ok(pass) => pass,
+                Err(error) => {
+                    return AttemptOutcome::Reply(KeyValueReply::Failed(error.to_string()), 0);
+                }
+            };
         let request = match leader.handle_once(request, attempt).await {
             AttemptOutcome::NotServed(request) => request,
             outcome => return outcome,

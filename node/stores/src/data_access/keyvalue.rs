@@ -13,6 +13,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{Base64Bytes, DataLine, KeyValueAction, KeyValueQuery};
 use wattle_node_base::question::Question;
+use wattle_node_providers::pauses::LocalData;
 
 use super::{DataAccess, invalid, response};
 use crate::ProviderAccess;
@@ -70,7 +71,10 @@ impl OperatorBucket {
         action: &KeyValueAction,
         cursor: Option<u64>,
     ) -> Result<(Vec<DataLine>, Option<u64>), String> {
-        let _pass = self.providers.pauses().pass(&self.store, true).await;
+        let tables = self.providers.replicas().data_of(&self.store).tables;
+        let pass = self.providers.pauses().admit(&self.store, LocalData::Keys(&tables), true).await;
+        let _pass = pass.map_err(|error| error.message)?;
+
         let operation = match action {
             KeyValueAction::Get(key) => Op::Get(key.clone()),
             KeyValueAction::Put(key, value) => Op::Set(key.clone(), value.0.clone()),

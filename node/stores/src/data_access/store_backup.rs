@@ -2,6 +2,7 @@
 //!
 //! A backup is streamed. For a restore, the node first receives the whole file in parts, and verifies it.
 
+pub(super) mod atomic;
 mod dump;
 pub(super) mod format;
 pub(super) mod going_back;
@@ -11,7 +12,7 @@ mod uploads;
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -30,7 +31,7 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::blobstore::{self, Containers};
 use wattle_node_providers::keyvalue::{EmbeddedStore, KeyPage, Store as _};
 use wattle_node_providers::sql::{self, Databases};
-use wattle_node_storage::state::KeySnapshot;
+use wattle_node_storage::state::{IMPORT_JOURNAL, KeySnapshot};
 
 use self::format::{DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
@@ -87,6 +88,7 @@ impl DataAccess {
         Ok(backup_response(
             question,
             lines_of(move |out| async move {
+                store.await_import().await?;
                 let (contract, taken_at) =
                     (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
                 let mut out = Writer::new(out);
@@ -183,6 +185,8 @@ impl DataAccess {
             .origin_of(&store.id)
             .filter(|_| wants_id)
             .map(|origin| DataLine::StoreId(origin.id));
+        let wants_atomic = matches!(step, RestoreStep::Begin { wants_atomic: true, .. });
+        let offer = (wants_atomic && self.imports_atomically(&store)).then_some(DataLine::Atomic);
 
         let access = self.clone();
         // A restore that has begun to write continues if the operator disconnects.
@@ -190,6 +194,7 @@ impl DataAccess {
             match step {
                 RestoreStep::Begin { size, replace, .. } => {
                     if !replace {
+                        store.await_import().await?;
                         load::ensure_empty(&store, &store.open().await?).await?;
                     }
                     Ok(Some(DataLine::Upload(uploads.begin(&store.id, size, replace)?)))
@@ -197,11 +202,21 @@ impl DataAccess {
                 RestoreStep::Part { upload, data } => {
                     uploads.append(&store.id, upload, data.0).await.map(|()| None)
                 }
-                RestoreStep::Finish { upload, digest } => {
+                RestoreStep::Finish { upload, digest, is_atomic } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest)?;
-                    let load = load::load(&store, &uploads, file, replace).boxed();
+                    let load = if is_atomic {
+                        ensure!(
+                            access.imports_atomically(&store),
+                            "the store has changed during the upload, so nothing was imported: try again"
+                        );
+                        // The restore point must not be of half an earlier import.
+                        store.await_import().await?;
+                        atomic::import(&store, &uploads, file, replace).boxed()
+                    } else {
+                        load::load(&store, &uploads, file, replace).boxed()
+                    };
                     let entries = if replace {
-                        access.undoably(&store.id, Some(digest), load).await?
+                        access.undoably(&store.id, (!is_atomic).then_some(digest), load).await?
                     } else {
                         load.await?
                     };
@@ -217,8 +232,8 @@ impl DataAccess {
         let lines = task.map(move |outcome| {
             let outcome = outcome.unwrap_or_else(|error| Err(error.into()));
             // A client tries the next leader only if the failure is the first line.
-            let id = id.filter(|_| outcome.is_ok());
-            id.into_iter().chain(ending(outcome)).collect::<Vec<_>>()
+            let notes = if outcome.is_ok() { [id, offer] } else { [None, None] };
+            notes.into_iter().flatten().chain(ending(outcome)).collect::<Vec<_>>()
         });
         Ok(response(lines.into_stream()))
     }
@@ -302,10 +317,12 @@ impl ServedStore {
         })
     }
 
-    /// Lists one page of the keys of a key-value store.
+    /// Lists one page of the keys of a key-value store, without the journal of an import.
     async fn keys(&self, from: Option<String>) -> Result<KeyPage> {
         if matches!(self.access, Access::Provider(_)) {
-            return Ok(self.providers.keys(&self.id, from).await?);
+            let mut page = self.providers.keys(&self.id, from).await?;
+            page.keys.retain(|(bucket, _)| bucket != IMPORT_JOURNAL);
+            return Ok(page);
         }
         let tables = self.place().tables;
         Ok(EmbeddedStore::new(&tables, &self.id).keys(from).await?)

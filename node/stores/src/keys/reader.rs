@@ -9,9 +9,10 @@ use wattle_contracts::provider::{
     KeyValueOperation as Op, KeyValueReply, KeyValueRequest, StoredValue,
 };
 use wattle_node_local::timestamp;
-use wattle_node_storage::state::{KeyOf, KeySnapshot};
+use wattle_node_storage::state::{IMPORT_JOURNAL, KeyOf, KeySnapshot};
 
 use super::{Entry, KEYS_AT_ONCE, KeyStore};
+use crate::data_access::HALF_IMPORTED;
 
 /// The size of the values that are taken from a snapshot at once, in bytes.
 const SNAPSHOT_BYTES: usize = 1 << 20;
@@ -83,7 +84,13 @@ impl<'a> KeyReader<'a> {
                 None => break,
             }
         }
-        Ok(self.ready.pop_front())
+
+        let entry = self.ready.pop_front();
+        ensure!(
+            entry.as_ref().is_none_or(|((bucket, _), _)| bucket != IMPORT_JOURNAL),
+            HALF_IMPORTED
+        );
+        Ok(entry)
     }
 
     async fn read_snapshot(&mut self, mut snapshot: Box<KeySnapshot>) -> Result<()> {

@@ -9,6 +9,7 @@ use redb::{ReadableTable as _, TableDefinition, TableError};
 use tokio::sync::{RwLock, watch};
 
 use super::handoff::{Access, Handoff, StoreAway};
+use super::import_mark::ImportMarks;
 use crate::state::Database;
 
 /// The handoff state of moving stores: a [`Handoff`] as JSON, by store name.
@@ -31,6 +32,7 @@ pub(super) struct Guard {
     state: Mutex<State>,
     /// Changes whenever a store may be written to again, or has left.
     released: watch::Sender<()>,
+    pub(super) imports: ImportMarks,
 }
 
 #[derive(Default)]
@@ -74,7 +76,11 @@ impl State {
 
 impl Guard {
     pub(super) fn new() -> Self {
-        Self { state: Mutex::default(), released: watch::Sender::new(()) }
+        Self {
+            state: Mutex::default(),
+            released: watch::Sender::new(()),
+            imports: ImportMarks::default(),
+        }
     }
 
     /// Loads the handoff states from disk, once.

@@ -38,6 +38,7 @@ impl KeyValueTables {
 
     /// Writes a part of the copy.
     pub async fn receive_rows(&self, store: &str, from: Sender, rows: Vec<Row>) -> Result<()> {
+        rows.iter().for_each(|row| self.guard.imports.note_write(&row.bucket));
         let bytes = rows.iter().map(|row| row.bytes() as u64).sum();
         let store = store.to_owned();
         let write = move |transaction: &WriteTransaction| {

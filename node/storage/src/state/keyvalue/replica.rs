@@ -173,6 +173,7 @@ impl ReplicaRows {
         gap: Option<KeyGap>,
         changes: Vec<Change>,
     ) -> Result<(), StoreReadError> {
+        changes.iter().for_each(|((bucket, _), _)| self.tables.guard.imports.note_write(bucket));
         let (store, losses) = (Arc::clone(&self.store), self.tables.database.losses().clone());
         let write = move |transaction: &WriteTransaction| {
             if let Some(gap) = &gap {

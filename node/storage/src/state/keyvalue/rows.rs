@@ -125,6 +125,7 @@ impl<'t> RowWriter<'t> {
         keys: impl IntoIterator<Item = &'k String> + Clone,
     ) -> Result<Self> {
         checks.guard.write(store, bucket, keys.clone())?;
+        checks.guard.imports.note_write(bucket);
         checks.losses.get().check(store)?;
         let values = transaction.open_table(VALUES)?;
         let expiries = transaction.open_table(EXPIRIES)?;

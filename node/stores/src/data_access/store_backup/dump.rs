@@ -9,7 +9,9 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use wattle_node_providers::blobstore::{ObjectSnapshot, SnapshotEntry};
 use wattle_node_providers::sql::DatabasesSnapshot;
+use wattle_node_storage::state::IMPORT_JOURNAL;
 
+use super::atomic::HALF_IMPORTED;
 use super::format::{Data, Record, Section, Writer};
 use super::{Contents, ServedStore, Uploads};
 use crate::keys::KeyReader;
@@ -63,6 +65,7 @@ fn objects(snapshot: Box<dyn ObjectSnapshot>, mut out: Writer) -> Result<u64> {
     let runtime = Handle::current();
     let mut count = 0;
     snapshot.walk(&mut |entry| match entry {
+        SnapshotEntry::Container(IMPORT_JOURNAL) => Err(anyhow::anyhow!(HALF_IMPORTED)),
         SnapshotEntry::Container(name) => {
             runtime.block_on(out.record(Record::Container(name.into()), 0, stream::empty().boxed()))
         }

@@ -5,13 +5,14 @@ use std::fs::File;
 use std::io;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use futures::{FutureExt as _, TryStreamExt as _, future};
+use futures::{StreamExt as _, TryStreamExt as _, future};
 use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{
     BlobOperation, BlobRequest, KeyValueOperation as Op, KeyValueRequest, SqlErrorKind, SqlReply,
     SqlRequest, SqlStatement, SqlValue, StoredValue,
 };
 use wattle_node_providers::sql::{APP_TABLES, Databases};
+use wattle_node_storage::state::IMPORT_JOURNAL;
 
 use super::format::{Record, Section};
 use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
@@ -37,35 +38,15 @@ pub(super) async fn load_into(
     mut backup: Section,
     replace: bool,
 ) -> Result<u64> {
-    let head = backup.head()?;
-    ensure!(
-        head.contract == store.contract,
-        "the file is a backup of `{}` ({}), but `{}` provides {}",
-        head.store,
-        head.contract,
-        store.id,
-        store.contract
-    );
-    let parts = check(backup.clone(), &contents)
-        .await
-        .context("the backup is invalid, so nothing was changed")?;
-    if !replace {
+    let parts = check_backup(store, &contents, &mut backup).await?;
+    if replace {
+        store.abandon_import(&contents).await?;
+    } else {
+        store.await_import().await?;
         ensure_empty(store, &contents).await?;
     }
-    let written = async {
-        clear(store, &contents, &parts, known, uploads).await?;
-        if matches!(contents, Contents::Keys) {
-            return write_keys(store, backup).await;
-        }
-        // A database is copied as a whole first.
-        let at_once = if matches!(contents, Contents::Databases(_)) { 1 } else { CONCURRENCY };
-        let writes = backup
-            .records()
-            .map_ok(|(record, bytes)| write(store, &contents, uploads, record, bytes));
-        let count = |count: u64, is_entry: bool| future::ok(count + u64::from(is_entry));
-        writes.try_buffer_unordered(at_once).try_fold(0, count).boxed().await
-    };
-    let written = written.await;
+
+    let written = overwrite(store, &contents, &parts, known, uploads, backup).await;
     if matches!(contents, Contents::Databases(_)) {
         store.providers.forget_schema(&store.id);
     }
@@ -76,6 +57,57 @@ pub(super) async fn load_into(
             store.id
         )
     })
+}
+
+/// Checks that `backup` fits the store, and advances it to its records. Returns the names of its databases or containers.
+pub(super) async fn check_backup(
+    store: &ServedStore,
+    contents: &Contents,
+    backup: &mut Section,
+) -> Result<BTreeSet<String>> {
+    let head = backup.head()?;
+    ensure!(
+        head.contract == store.contract,
+        "the file is a backup of `{}` ({}), but `{}` provides {}",
+        head.store,
+        head.contract,
+        store.id,
+        store.contract
+    );
+    check(backup.clone(), contents).await.context("the backup is invalid, so nothing was changed")
+}
+
+/// Replaces the data with the checked `records`, entry by entry, and returns their number.
+pub(super) async fn overwrite(
+    store: &ServedStore,
+    contents: &Contents,
+    parts: &BTreeSet<String>,
+    known: Option<&BTreeSet<String>>,
+    uploads: &Uploads,
+    records: Section,
+) -> Result<u64> {
+    clear(store, contents, parts, known, uploads).await?;
+    let at_once = match contents {
+        Contents::Keys => return write_keys(store, records).await,
+        // A database is copied as a whole first.
+        Contents::Databases(_) => 1,
+        Contents::Containers(_) => CONCURRENCY,
+    };
+
+    let mut count = 0;
+    let mut batches = records.records().chunks(at_once);
+    while let Some(batch) = batches.next().await {
+        let mut writes = Vec::new();
+        for found in batch {
+            let (record, bytes) = found?;
+            writes.push(write(store, contents, uploads, record, bytes));
+        }
+        // A write that was dropped after the failure of another could still arrive, in the middle of a rollback.
+        for is_entry in future::join_all(writes).await {
+            count += u64::from(is_entry?);
+        }
+    }
+    Ok(count)
 }
 
 /// Fails if the store has a key, a row or an object.
@@ -143,11 +175,12 @@ pub(super) async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool
 }
 
 /// Checks all records against the contract's limits, and returns the names of the databases or containers.
-async fn check(backup: Section, contents: &Contents) -> Result<BTreeSet<String>> {
+pub(super) async fn check(backup: Section, contents: &Contents) -> Result<BTreeSet<String>> {
     let (mut records, mut parts) = (backup.records(), BTreeSet::new());
     while let Some(found) = records.try_next().await? {
         match (found, contents) {
             ((Record::Key { bucket, key, .. }, value), Contents::Keys) => {
+                ensure!(bucket != IMPORT_JOURNAL, "the bucket `{bucket}` is reserved");
                 KeyValueRequest { bucket, operation: Op::Get(key) }.check()?;
                 KeyValueRequest::check_values(usize::try_from(value.size())?)?;
             }
@@ -189,7 +222,9 @@ async fn clear(
             }
         }
         Contents::Containers(all) => {
-            for name in all.names().await? {
+            let mut names = all.names().await?;
+            names.retain(|name| name != IMPORT_JOURNAL);
+            for name in names {
                 let deleted =
                     if parts.contains(&name) { all.clear(&name) } else { all.remove(&name) };
                 deleted.await?;

@@ -70,6 +70,16 @@ impl Uploads {
         created.with_context(|| format!("can't write to {}", self.folder.display()))
     }
 
+    /// A file without a name.
+    pub(super) fn temporary_file(&self) -> Result<File> {
+        Ok(tempfile::tempfile_in(self.scratch()?.path())?)
+    }
+
+    /// Fails unless the disk has `bytes` to spare.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<()> {
+        self.reserve.check(bytes)
+    }
+
     /// Begins to receive `size` bytes. The id is unguessable, so only the admitted operator can continue.
     pub(super) fn begin(
         self: &Arc<Self>,

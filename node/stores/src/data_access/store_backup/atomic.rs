@@ -1,0 +1,229 @@
+//! Imports keys or objects as a whole or not at all, although their contracts have no transactions.
+//!
+//! Requests are paused meanwhile. The earlier data first goes into a [journal](Journal) within the store, so it is wherever
+//! the half-written data is. No node serves a store that has a journal: it rolls that back first.
+
+mod journal;
+
+use std::fs::File;
+use std::io::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture, join_all, try_join};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::{ProviderKind, ReplicationMode};
+use wattle_mesh_core::desired_state::Target;
+use wattle_node_api::DataLine;
+use wattle_node_providers::pauses::LocalData;
+use wattle_node_providers::replication::Tenure;
+
+use self::journal::Journal;
+use super::format::{Section, Writer};
+use super::{Access, Contents, QUEUED_LINES, ServedStore, Uploads, dump, load};
+use crate::data_access::DataAccess;
+use crate::replicas::DataPlace;
+
+/// The bounds on the time between two searches for interrupted imports. A waiting request asks for one.
+const MIN_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The error of a reader that finds a journal in its snapshot.
+pub(crate) const HALF_IMPORTED: &str =
+    "an import into the store was in progress at that moment: try again, or choose another time";
+
+impl DataAccess {
+    /// Whether an import into `store` can be atomic: only this node serves it, and any successor knows journals.
+    pub(super) fn imports_atomically(&self, store: &ServedStore) -> bool {
+        let desired = self.state.published();
+        let Ok(Target::Provider(spec)) = desired.target(&store.id) else { return false };
+        matches!(store.access, Access::Provider(_))
+            && spec.kind.is_stateful()
+            && !spec.kind.is_sql()
+            && spec.replication_mode() != Some(ReplicationMode::EachSide)
+            && self.providers.switched_to(&store.id).is_none()
+            && self.state.reads_0_4(self.state.id())
+            && store.tenure().is_none_or(|tenure| tenure.all_read_0_4())
+    }
+
+    /// Rolls back the interrupted imports into the stores that this node serves, until `stop`.
+    pub fn roll_back_imports(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        let search = async move {
+            loop {
+                _ = timeout(MAX_SEARCH_INTERVAL, self.providers.pauses().rollback_wanted()).await;
+                let mut stores = Vec::new();
+                for app in self.state.published().apps() {
+                    for (name, spec) in &app.providers {
+                        if spec.kind.is_stateful() && !spec.kind.is_sql() {
+                            stores.push(self.roll_back_import(ComponentId::new(
+                                app.name.clone(),
+                                name.clone(),
+                            )));
+                        }
+                    }
+                }
+                join_all(stores).await;
+                sleep(MIN_SEARCH_INTERVAL).await;
+            }
+        };
+        Box::pin(async move { stop.run_until_cancelled(search).await.unwrap_or(()) })
+    }
+
+    async fn roll_back_import(&self, id: ComponentId) {
+        let Ok(store) = self.served_store(&id) else { return };
+        if !store.has_journal().await {
+            return;
+        }
+        // An import that is still running has the pause.
+        let Ok(_pause) = store.pause().await else { return };
+
+        let work = async { roll_back(&store, &store.open().await?, &self.uploads).await };
+        match store.in_one_tenure(work.boxed()).await {
+            Ok(true) => tracing::warn!(store = %id, "rolled back an interrupted import"),
+            Ok(false) => {}
+            Err(error) => {
+                tracing::error!(store = %id, "can't roll back an interrupted import: {error:#}")
+            }
+        }
+    }
+}
+
+impl ServedStore {
+    /// Waits for the end of any import or rollback.
+    pub(super) async fn await_import(&self) -> Result<()> {
+        let place = self.place();
+        let admitted = self.providers.pauses().admit(&self.id, self.data_in(&place), false).await;
+        admitted.map(drop).map_err(|error| anyhow!(error.message))
+    }
+
+    /// Drops any journal before all data is replaced. This is the way out if it can't be rolled back.
+    pub(super) async fn abandon_import(&self, contents: &Contents) -> Result<()> {
+        if self.has_journal().await {
+            let _pause = self.pause().await?;
+            Journal::of(self, contents).remove().await?;
+        }
+        Ok(())
+    }
+
+    async fn has_journal(&self) -> bool {
+        self.data_in(&self.place()).has_import_journal(&self.id).await
+    }
+
+    fn data_in<'a>(&self, place: &'a DataPlace) -> LocalData<'a> {
+        if ProviderKind::embedded(&self.contract).is_some_and(|kind| kind.is_key_value()) {
+            LocalData::Keys(&place.tables)
+        } else {
+            LocalData::Blobs(&place.folder)
+        }
+    }
+
+    async fn pause(&self) -> Result<impl Send> {
+        let pause = self.providers.pauses().pause(&self.id).await;
+        pause.context(
+            "a long write or another import is in progress, so nothing was changed: try again",
+        )
+    }
+
+    fn tenure(&self) -> Option<Tenure> {
+        self.providers.replicas().tenure(&self.id).map(|(_, tenure)| tenure)
+    }
+
+    /// Ends `work` with the leadership. If this node led again, another might have rolled back and served in between.
+    async fn in_one_tenure<T>(&self, work: BoxFuture<'_, Result<T>>) -> Result<T> {
+        let tenure = self.tenure();
+        tokio::select! {
+            biased;
+            Some(()) = OptionFuture::from(tenure.as_ref().map(Tenure::ended)) => {
+                Err(in_doubt(&anyhow!("the store's leader has changed")))
+            }
+            outcome = work => outcome,
+        }
+    }
+}
+
+/// Imports `backup`, and returns the number of its keys or objects.
+pub(super) async fn import(
+    store: &ServedStore,
+    uploads: &Uploads,
+    mut backup: Section,
+    replace: bool,
+) -> Result<u64> {
+    let parts = load::check_backup(store, &store.open().await?, &mut backup).await?;
+    let _pause = store.pause().await?;
+
+    let work = async {
+        let contents = store.open().await?;
+        roll_back(store, &contents, uploads).await?;
+        if !replace {
+            load::ensure_empty(store, &contents).await?;
+        }
+
+        // Until the end, this file holds the room that a rollback needs for its own.
+        let earlier = spool(store, uploads)
+            .await
+            .context("the present data can't be kept for a rollback, so nothing was imported")?;
+        uploads.check_room(earlier.size() + backup.size()).context("nothing was imported")?;
+
+        let journal = Journal::of(store, &contents);
+        let written = async {
+            journal.write(earlier.clone()).await?;
+            tracing::info!("an import is replacing the data of {}", store.id);
+            load::overwrite(store, &contents, &parts, None, uploads, backup).await
+        };
+        let written = written.await;
+        drop(earlier);
+
+        match written {
+            Ok(count) => journal.remove().await.map(|()| count).map_err(|error| in_doubt(&error)),
+            Err(error) => Err(match roll_back(store, &contents, uploads).await {
+                Ok(_) => anyhow!("{error:#}; nothing was imported"),
+                Err(why) => anyhow!(
+                    "{error:#}; nothing was imported, but the store serves only once it has its earlier data back: {why:#}"
+                ),
+            }),
+        }
+    };
+    store.in_one_tenure(work.boxed()).await
+}
+
+/// Restores the data in the journal, if that is complete, and removes it. Returns whether it was. The store is paused.
+async fn roll_back(store: &ServedStore, contents: &Contents, uploads: &Uploads) -> Result<bool> {
+    let journal = Journal::of(store, contents);
+    let Some(count) = journal.parts().await? else { return journal.remove().await.map(|()| false) };
+
+    let mut file = uploads.temporary_file()?;
+    for number in 0..count {
+        file = append(uploads, file, journal.part(number).await?).await?;
+    }
+    let records = Section::of(file)?;
+    let parts = load::check(records.clone(), contents).await?;
+    load::overwrite(store, contents, &parts, None, uploads, records).await?;
+    journal.remove().await.map(|()| true)
+}
+
+/// The records of the store, in a temporary file.
+async fn spool(store: &ServedStore, uploads: &Uploads) -> Result<Section> {
+    let (sender, mut lines) = mpsc::channel(QUEUED_LINES);
+    let receive = async {
+        let mut file = uploads.temporary_file()?;
+        while let Some(DataLine::Value(bytes)) = lines.recv().await {
+            file = append(uploads, file, bytes.0).await?;
+        }
+        Ok(Section::of(file)?)
+    };
+    Ok(try_join(dump::dump(store, uploads, Writer::new(sender)), receive).await?.1)
+}
+
+async fn append(uploads: &Uploads, mut file: File, bytes: Vec<u8>) -> Result<File> {
+    uploads.check_room(bytes.len() as u64)?;
+    Ok(spawn_blocking(move || file.write_all(&bytes).map(|()| file)).await??)
+}
+
+fn in_doubt(error: &anyhow::Error) -> anyhow::Error {
+    anyhow!("{error:#}; the store has either all of the file or none of it: run the command again")
+}
