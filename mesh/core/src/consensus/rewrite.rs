@@ -19,7 +19,7 @@ const PACED_BYTES: usize = 4 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// The lag up to which the log is kept for a member, in bytes.
-const KEPT_BYTES: usize = 20 << 20;
+const KEPT_BYTES: usize = 16 << 20;
 
 /// The size of the committed and unapplied entries from which a follower takes no further large effect, in bytes.
 const MAX_UNAPPLIED_BYTES: usize = 24 << 20;

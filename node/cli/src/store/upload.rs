@@ -14,8 +14,8 @@ use wattle_node_api::{Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep
 use super::progress::TransferProgress;
 use crate::data_access::StoreArgs;
 
-/// The size of one part, in bytes.
-const PART_BYTES: u64 = 2 << 20;
+/// The size of one part, in bytes. Each node on the way holds several copies of it.
+const PART_BYTES: u64 = 1 << 20;
 
 /// An upload that a node has begun.
 pub(super) struct Upload<'a> {

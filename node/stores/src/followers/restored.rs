@@ -19,7 +19,7 @@ use wattle_node_storage::state::Reserve;
 use super::Followers;
 use super::archive::Archive;
 use super::follower::Identity;
-use crate::data_access::Section;
+use crate::data_access::{BackgroundDrop, Section};
 use crate::replicas::DataPlace;
 
 const NOT_APPLIED: &str = "its changes can't be applied";
@@ -34,7 +34,7 @@ pub(crate) struct Restored {
     /// The records of a snapshot, which take the place of the other data.
     snapshot: Option<Arc<File>>,
     progress: Progress,
-    scratch: TempDir,
+    scratch: BackgroundDrop<TempDir>,
 }
 
 impl Followers {
@@ -46,7 +46,7 @@ impl Followers {
         run: &Run,
         index: u64,
     ) -> Result<Restored> {
-        let scratch = self.uploads.scratch()?;
+        let scratch = BackgroundDrop::from(self.uploads.scratch()?);
         let place = DataPlace::temporary(scratch.path()).await?;
         make_private_folder(&place.folder)?;
         let machine = place.machine(&id.contract, &id.instance.store)?;

@@ -20,6 +20,7 @@ use wattle_node_providers::sql::{Databases, exported};
 
 use super::entries;
 use super::points::Change;
+use crate::data_access::BackgroundDrop;
 use crate::data_access::store_backup::format::{Data, Head, Record, Section, VERSION, Writer};
 use crate::data_access::store_backup::{dump, lines_of};
 
@@ -35,7 +36,7 @@ pub(super) struct Snapshot {
     entries: Option<Section>,
     /// The file of each database.
     databases: BTreeMap<String, PathBuf>,
-    folder: TempDir,
+    folder: BackgroundDrop<TempDir>,
 }
 
 impl Snapshot {
@@ -142,7 +143,7 @@ impl Snapshot {
             backup: None,
             entries: None,
             databases: BTreeMap::new(),
-            folder,
+            folder: folder.into(),
         }
     }
 
