@@ -240,6 +240,8 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     restore(office, "--before-version 4 --all-sites --yes").await.refused();
     has(&new, &[("anna", 10), ("Bo", 1)]).await;
     assert_eq!(times(&old, "guestbook/twin").await, 10);
+    let status = office.verb(["status", "guestbook"]).await.ok();
+    assert!(!status.contains("was withdrawn"), "{status}");
 
     // A write to one store holds up both. Without new writes, the ship needs no confirmation.
     ship.verb(["sql", "guestbook/twin", "UPDATE guests SET times = 1"]).await.ok();

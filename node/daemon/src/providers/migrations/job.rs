@@ -36,8 +36,8 @@ pub(super) enum JobState {
     Unreachable(String),
     /// These databases have the schema. A backend that is opened again may lead to others.
     Applied(Weak<dyn Databases>),
-    /// The migrations were refused.
-    Failed { why: String, is_fresh: bool, retry_at: Instant },
+    /// The migrations were refused. That `is_expected` of a withdrawn version, until the next one has started.
+    Failed { why: String, is_fresh: bool, is_expected: bool, retry_at: Instant },
 }
 
 impl JobState {
@@ -123,7 +123,9 @@ impl Job {
             JobState::Running(step) | JobState::Fetching { step, .. } => {
                 (self.begun.elapsed() >= REPORT_DELAY).then(|| Reason::Migrating.with(step))
             }
-            JobState::Failed { why, .. } => Some(Reason::MigrationFailed.with(why)),
+            JobState::Failed { why, is_expected, .. } => {
+                (!is_expected).then(|| Reason::MigrationFailed.with(why))
+            }
             JobState::Unreachable(_) | JobState::Applied(_) => None,
         }
     }
@@ -150,11 +152,15 @@ impl JobTask {
                     JobState::Unreachable(why)
                 }
                 Err(SqlError { why, .. }) => {
-                    tracing::warn!(provider = %self.provider, why, "its migrations have failed");
-                    self.log("error", &format!("failed, and nothing was changed: {why}"));
+                    let is_expected = self.is_undone();
+                    if !is_expected {
+                        tracing::warn!(provider = %self.provider, why, "its migrations have failed");
+                        self.log("error", &format!("failed, and nothing was changed: {why}"));
+                    }
                     JobState::Failed {
                         why,
                         is_fresh,
+                        is_expected,
                         retry_at: Instant::now() + retry_delay(begun.elapsed()),
                     }
                 }
@@ -235,6 +241,14 @@ impl JobTask {
         let declared = restores::newest_version(mesh, &self.provider.app);
         let checked = restores::read(mesh).check_run(instance, &self.migrations.files, &declared);
         checked.map_err(|why| SqlError::new(SqlErrorKind::Refused, why.to_string()))
+    }
+
+    /// Whether these migrations are withdrawn, and the app's newest version has others.
+    fn is_undone(&self) -> bool {
+        let Some(mesh) = self.host.state.mesh() else { return false };
+        let declared = restores::newest_version(mesh, &self.provider.app);
+        *declared.migration_files(&self.provider.name) != self.migrations.files
+            && self.check_not_withdrawn(&self.instance()).is_err()
     }
 
     fn restores(&self) -> Restores {

@@ -116,7 +116,8 @@ impl Executor<'_> {
             let declared = newest_version(self.mesh, &app);
             let groups = restores.groups(&declared, self.node.state.published().labels());
             for group in groups {
-                has_work |= group.members.iter().any(|(instance, _)| self.may_serve(instance));
+                has_work |= self.node.state.uptime() < JOIN_TIME
+                    || group.members.iter().any(|(instance, _)| self.may_serve(instance));
                 self.advance(&group, restores, &mut earlier).await;
             }
         }
