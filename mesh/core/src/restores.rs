@@ -40,11 +40,12 @@ pub struct Restores {
 /// The refusal to run or to declare migrations.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the migration {paths} was withdrawn: correct it, or bring it back with: wattle store restore {store} {scope} --undo"
+    "the migration {paths} was withdrawn: correct it, or bring it back with: wattle store restore {store} {scope} --before-version {version} --undo"
 )]
 pub struct WithdrawnMigration {
     store: ComponentId,
     scope: String,
+    version: u64,
     paths: String,
 }
 
@@ -160,9 +161,7 @@ impl Restores {
         let count = |files: &BTreeMap<String, String>| {
             order.files.iter().filter(|file| Migration::is_among(*file, files)).count()
         };
-        let whole = points
-            .iter()
-            .filter(|point| point.instance == *instance && point.cause != PointCause::Partial);
+        let whole = RestorePoint::ancestors(points, instance).into_iter();
 
         // After a crash or a failed version, a store may have only some of the files.
         let found = match order.action {
@@ -341,7 +340,12 @@ fn supersedes(later: &RestoreOrder, order: &RestoreOrder) -> bool {
 fn refuse(order: Option<&RestoreOrder>) -> Result<(), WithdrawnMigration> {
     let Some(order) = order else { return Ok(()) };
     let scope = order.site.as_ref().map_or("--all-sites".into(), |site| format!("--site {site}"));
-    Err(WithdrawnMigration { store: order.store.clone(), scope, paths: order.paths() })
+    Err(WithdrawnMigration {
+        store: order.store.clone(),
+        scope,
+        version: order.version,
+        paths: order.paths(),
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The description of a restore point, and the time for which it is kept.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub struct RestorePoint {
     pub size: u64,
     /// Identifies the data that replaces it in several steps, until the last of them has succeeded.
     pub unfinished: Option<Digest>,
+    /// The id of the point to which the change has returned, if it is the undo of a restore.
+    pub returns_to: Option<u64>,
     /// The reason why it has no backup. The change was made all the same, so no older point may stand in for it.
     pub failure: Option<String>,
 }
@@ -72,6 +75,23 @@ impl RestorePoint {
             .iter()
             .filter(|one| matches!(one.cause, PointCause::Restore | PointCause::Order));
         restores.max_by_key(|one| one.id)
+    }
+
+    /// The whole `points` of `instance` from which its present data descends, newest first. Those between a restore and its
+    /// undo have other data.
+    pub(super) fn ancestors<'p>(points: &'p [Self], instance: &StoreInstance) -> Vec<&'p Self> {
+        let mut all: Vec<_> = points.iter().filter(|one| one.instance == *instance).collect();
+        all.sort_by_key(|one| Reverse(one.id));
+
+        let mut end = u64::MAX;
+        all.retain(|point| {
+            if point.id >= end {
+                return false;
+            }
+            end = point.returns_to.unwrap_or(point.id);
+            point.returns_to.is_none() && point.cause != PointCause::Partial
+        });
+        all
     }
 
     /// The cause of the point that follows `points`, if data that `source` identifies replaces the store for this `cause`.
@@ -141,8 +161,16 @@ impl RestorePoint {
             all.iter().filter(|one| one.instance == self.instance && one.cause == self.cause);
         let newer: Vec<_> = alike.filter(|one| one.id > self.id).collect();
         // Migrations whose commit fails are tried again, which must not displace the points of others.
-        let is_repeated =
-            |one: &&Self| one.files == self.files && one.files_after == self.files_after;
+        // After a restore they run on other data, and that restore may be undone.
+        let restores = all
+            .iter()
+            .filter(|one| one.instance == self.instance && one.cause == PointCause::Restore);
+        let next_restore = restores.map(|one| one.id).filter(|id| *id > self.id).min();
+        let is_repeated = |one: &&Self| {
+            one.files == self.files
+                && one.files_after == self.files_after
+                && next_restore.is_none_or(|id| one.id < id)
+        };
         if self.cause == PointCause::Migration && newer.iter().any(is_repeated) {
             return true;
         }

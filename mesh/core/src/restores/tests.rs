@@ -68,6 +68,7 @@ fn point(id: u64, cause: PointCause, before: &[&str], after: &[&str]) -> Restore
         digest: Digest::of(&[]),
         size: 0,
         unfinished: None,
+        returns_to: None,
         failure: None,
     }
 }

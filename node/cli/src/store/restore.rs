@@ -34,14 +34,14 @@ const CONCURRENT_SITES: usize = 16;
 #[command(
     override_usage = "wattle store restore [OPTIONS] <APP/STORE> <--before-version <N>|--at <TIME>|--undo>\n       \
                       wattle store restore [OPTIONS] <FILE> <APP/STORE>",
-    group = ArgGroup::new("source").required(true).args(["into", "before_version", "moment", "undo"]),
+    group = ArgGroup::new("source").required(true).multiple(true).args(["into", "before_version", "moment", "undo"]),
 )]
 pub(crate) struct Restore {
     /// The store to restore, or a file that `wattle store backup` has written, in this mesh or another.
     #[arg(value_name = "APP/STORE|FILE")]
     first: PathBuf,
     /// After a file: the store to fill. An app must declare it, with the contract of the original.
-    #[arg(value_name = "APP/STORE", conflicts_with_all = ["all_sites", "keep_data", "yes", "dry_run", "wait"])]
+    #[arg(value_name = "APP/STORE", conflicts_with_all = ["before_version", "moment", "undo", "all_sites", "keep_data", "yes", "dry_run", "wait"])]
     into: Option<ComponentId>,
     /// With a file: delete the data that the store has. By default, such a store is refused.
     #[arg(long, conflicts_with_all = ["before_version", "moment", "undo"])]
@@ -52,9 +52,9 @@ pub(crate) struct Restore {
     before_version: Option<u64>,
     /// Restore to this time of the store's `history`: '2026-12-28 14:00' in this machine's time zone, 2026-12-28T13:00Z, or
     /// '10min ago'.
-    #[arg(long = "at", value_name = "TIME")]
+    #[arg(long = "at", value_name = "TIME", conflicts_with_all = ["before_version", "undo"])]
     moment: Option<Moment>,
-    /// Undo the last restore, or the last import with --replace.
+    /// Undo the last restore, or the last import with --replace. With --before-version, undo that command.
     #[arg(long)]
     undo: bool,
     /// With --before-version: change neither the data nor the app, but accept corrected files in place of those migrations.
@@ -98,6 +98,7 @@ impl Restore {
         }
         let command = GoingBack::new(self).await?;
         match (command.args.before_version, command.args.moment) {
+            (Some(version), _) if command.args.undo => command.reinstate(version).await,
             (Some(version), _) => command.before_version(version).await,
             (None, Some(moment)) => command.at_time(moment).await,
             (None, None) => command.undo().await,
@@ -207,6 +208,7 @@ impl GoingBack {
 
         match order {
             Some(order) if sites.iter().all(|site| site.state.is_none()) => {
+                self.check_is_last(order, &sites)?;
                 self.undo_order(order).await
             }
             _ if sites.is_empty() => bail!(

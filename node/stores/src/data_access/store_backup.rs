@@ -204,6 +204,11 @@ impl DataAccess {
                 }
                 RestoreStep::Finish { upload, digest, is_atomic } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest)?;
+                    if replace && !is_atomic {
+                        // A refused file must leave no restore point.
+                        let contents = store.open().await?;
+                        load::check_backup(&store, &contents, &mut file.clone()).await?;
+                    }
                     let load = if is_atomic {
                         ensure!(
                             access.imports_atomically(&store),

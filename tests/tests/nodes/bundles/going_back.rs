@@ -251,6 +251,8 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     hear(&gap, 5, "").await;
     has(ship, &[("anna", 10)]).await;
     assert_eq!(times(ship, "guestbook/twin").await, 10);
+    let unsure = restore(office, "--undo --site ship --yes").await.refused();
+    assert!(unsure.contains("--before-version 4 --undo"), "{unsure}");
 
     office.verb(["app", "rm", "guestbook"]).await.ok();
     office.verb(["store", "rm", STORE, "--cell", "north", "--yes"]).await.ok();
@@ -362,6 +364,8 @@ async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
     let obstacle = office.data().join("restore-points");
     fs::write(&obstacle, "").unwrap();
     deploy(&[INIT]).await.ok();
+    let backup = mesh.folder().join("books.backup").display().to_string();
+    run(&format!("store backup books/all {backup}")).await.ok();
     deploy(&[INIT, DOUBLE]).await.ok();
     prints(office, "status books", "the migration 002_step.sql at").await;
     assert!(
@@ -372,8 +376,17 @@ async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
     );
     fs::remove_file(obstacle).unwrap();
 
+    // An older backup is tried first, and is migrated too. Neither it nor a refused file hides the right point.
     deploy(&[INIT, DOUBLE, HARMFUL]).await.ok();
-    let backup = mesh.folder().join("books.backup").display().to_string();
+    run(&format!("store restore {backup} books/all --replace")).await.ok();
+    eventually("the backup is migrated", PATIENCE, async || {
+        let found = both().await;
+        holds(found == [0, 0], found)
+    })
+    .await;
+    run(&format!("store backup guestbook/keys {backup}")).await.ok();
+    run(&format!("store restore {backup} books/all --replace")).await.refused();
+    run("store restore books/all --undo --yes").await.ok();
     run(&format!("store backup books/all {backup}")).await.ok();
     run("store restore books/all --before-version 3 --yes").await.ok();
     assert_eq!(both().await, [20, 20]);
@@ -390,6 +403,13 @@ async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
     assert_eq!(both().await, [7, 20]);
     run("store restore books/all --undo --yes").await.ok();
     assert_eq!(both().await, [20, 20]);
+
+    // A correction comes back with its data.
+    deploy(&[INIT, DOUBLE, DOUBLE]).await.ok();
+    run("store restore books/all --before-version 3 --undo --yes").await.ok();
+    assert_eq!(both().await, [0, 0]);
+    assert!(run("store restore books/all --undo --yes").await.ok().contains("to its version 5"));
+    assert_eq!(both().await, [40, 40]);
 
     // The next store of this name has no orders.
     run("app rm books").await.ok();

@@ -16,7 +16,7 @@ use wattle_node_api::GoBack;
 use wattle_node_api::signing::Asked;
 use wattle_node_local::timestamp;
 
-use super::overview::{SiteOutcome, instances_of, repetition, reported};
+use super::overview::{SiteOutcome, instances_of, repetition, reported, withdrawal};
 use super::subject::{Subject, version_for};
 use super::{CONCURRENT_SITES, GoingBack};
 use crate::output::print;
@@ -122,6 +122,38 @@ impl GoingBack {
             .given_to(&self.scope)
             .into_iter()
             .rfind(|order| order.action != RestoreAction::KeepData)
+    }
+
+    /// Fails if one of the `silent` sites has carried out `order`, and so may have had a later restore that the operator means.
+    pub(super) fn check_is_last(&self, order: &RestoreOrder, silent: &[SiteOutcome]) -> Result<()> {
+        let is_done = |site: &&SiteOutcome| {
+            self.last_report(order, &site.instance).is_some_and(|state| state.is_done())
+        };
+        let Some(site) = silent.iter().find(is_done) else { return Ok(()) };
+        let (verb, flag) = if order.action == RestoreAction::Withdraw {
+            ("reinstate", " --undo")
+        } else {
+            ("withdraw", "")
+        };
+        bail!(
+            "nothing was changed, because the last restore of {} is unknown: {}. To {verb} {}: {}{flag}",
+            site.instance,
+            site.error.as_deref().unwrap_or_default(),
+            order.paths(),
+            withdrawal(&self.scope, order.version)
+        )
+    }
+
+    /// Undoes the withdrawal of `version`.
+    pub(super) async fn reinstate(&self, version: u64) -> Result<()> {
+        let mut given = self.restores.given_to(&self.scope).into_iter();
+        let order =
+            given.rfind(|one| one.version == version && one.action == RestoreAction::Withdraw);
+        let order = order.with_context(|| format!("version {version} was not undone for {}; an undo at one site needs the same --site", self.scope))?;
+        self.carry_out(
+            self.orders(RestoreAction::Reinstate, Subject::of_order(&self.history, order))?,
+        )
+        .await
     }
 
     /// Orders the opposite of `last`. If that is an undo which a site has not carried out, it is confirmed instead.

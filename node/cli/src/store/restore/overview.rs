@@ -175,7 +175,7 @@ pub(super) fn advice(
 /// The command that gives `order` to `instance` again; without a site, to all sites.
 pub(super) fn repetition(instance: &StoreInstance, order: &RestoreOrder) -> String {
     match order.action {
-        RestoreAction::Reinstate => format!("{} --undo", command(instance)),
+        RestoreAction::Reinstate => format!("{} --undo", withdrawal(instance, order.version)),
         RestoreAction::Withdraw | RestoreAction::KeepData => withdrawal(instance, order.version),
     }
 }

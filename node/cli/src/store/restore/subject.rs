@@ -86,9 +86,19 @@ impl Subject {
 /// The version that fits the data after `order`, unless its sites get one already.
 pub(super) fn version_for(history: &HistoryReply, order: &RestoreOrder) -> Result<Option<u64>> {
     let is_withdrawn = order.action == RestoreAction::Withdraw;
-    let target = newest(history, |info, app| {
-        fits(order, app) && (!is_withdrawn || (info.number < order.version && has_worked(info)))
+    // Undoing a reinstatement returns to the data of any correction that came before it.
+    let was_reinstated = history
+        .restore_orders
+        .iter()
+        .any(|one| one.action == RestoreAction::Reinstate && one.has_subject_of(order));
+    let may_be_later = !is_withdrawn || was_reinstated;
+    let mut target = newest(history, |info, app| {
+        fits(order, app) && has_worked(info) && (may_be_later || info.number < order.version)
     })?;
+    if target.is_none() && !is_withdrawn {
+        target = newest(history, |_, app| fits(order, app))?;
+    }
+
     if let Some(declared) = versions::current(history)?.filter(|app| fits(order, app)) {
         // The same command may have reverted another site alone, and a plain revert may have failed on the migrated data.
         let is_confined = declared.update.as_ref().is_some_and(|update| !update.only.is_empty());

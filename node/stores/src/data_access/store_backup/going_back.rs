@@ -90,6 +90,7 @@ impl DataAccess {
         replace: BoxFuture<'_, Result<T, E>>,
     ) -> Result<T, E> {
         let Ok(served) = self.restorable(store) else { return replace.await };
+        let _withheld = source.is_none().then(|| served.shelf().withhold(store));
         let point = served.keep_present(source).await;
 
         let outcome = replace.await;
@@ -205,6 +206,8 @@ impl Restorable {
     async fn replace(&self, paused: PausedStore<'_>, cause: PointCause) -> Result<RestoreState> {
         let PausedStore { contents, databases: names, writers: held, last, comparison } = paused;
         let Comparison { preview, target, .. } = comparison;
+        let is_undo = cause == PointCause::Restore
+            && self.points().iter().any(|one| one.id == preview.point && one.cause == cause);
         let cause = RestorePoint::next_cause(
             &self.points(),
             cause,
@@ -219,6 +222,7 @@ impl Restorable {
             files: last.migrations.clone(),
             files_after: target.migrations.clone(),
             data_after: (!reinstates).then_some(target.fingerprint),
+            returns_to: is_undo.then_some(preview.point),
             unfinished: (!is_one_transaction).then_some(target.fingerprint),
             ..Change::new(&self.instance, self.incarnation, cause)
         };

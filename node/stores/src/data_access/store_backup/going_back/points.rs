@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, Weak};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::BoxFuture;
@@ -17,6 +18,7 @@ use wattle_contracts::record::{Migrations, StoreInstance};
 use wattle_contracts::store_identity::{Incarnation, StoreId};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::restores::{PointCause, RestorePoint};
+use wattle_node_base::lock;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
 use wattle_node_providers::sql::Databases;
@@ -24,6 +26,7 @@ use wattle_node_storage::state::{ProviderFiles, Reserve};
 
 use super::snapshot::{Snapshot, digest_of};
 use super::{applied_migrations, shortened};
+use crate::data_access::BackgroundDrop;
 use crate::data_access::store_backup::format::{Data, Section};
 
 /// The files of a point. `wattle store restore` reads the first.
@@ -40,6 +43,8 @@ pub struct RestorePoints {
     all: watch::Sender<Vec<RestorePoint>>,
     /// The number of times that the databases of any store were replaced.
     replacements: watch::Sender<u64>,
+    /// The stores whose points stay on this node for now.
+    withheld: Mutex<Vec<Weak<ComponentId>>>,
 }
 
 /// The change that follows a new point. Its fields are those of a [`RestorePoint`].
@@ -52,6 +57,7 @@ pub(super) struct Change {
     pub(super) files_after: BTreeMap<String, String>,
     pub(super) data_after: Option<Digest>,
     pub(super) unfinished: Option<Digest>,
+    pub(super) returns_to: Option<u64>,
     pub(super) failure: Option<String>,
 }
 
@@ -69,6 +75,7 @@ impl Change {
             files_after: BTreeMap::new(),
             data_after: None,
             unfinished: None,
+            returns_to: None,
             failure: None,
         }
     }
@@ -99,6 +106,7 @@ impl RestorePoints {
             stores,
             all: watch::Sender::new(all),
             replacements: watch::Sender::new(0),
+            withheld: Mutex::default(),
         }
     }
 
@@ -146,11 +154,35 @@ impl RestorePoints {
         self.replacements.subscribe()
     }
 
+    /// Offers no point of `store` until the result is dropped. A replica would offer a deleted one back.
+    pub(super) fn withhold(&self, store: &ComponentId) -> Arc<ComponentId> {
+        let guard = Arc::new(store.clone());
+        let mut withheld = lock(&self.withheld);
+        withheld.retain(|one| one.strong_count() > 0);
+        withheld.push(Arc::downgrade(&guard));
+        guard
+    }
+
+    /// Whether other nodes may get `point` now.
+    pub(super) fn may_offer(&self, point: &RestorePoint) -> bool {
+        let is_withheld = lock(&self.withheld)
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|store| *store == point.instance.store);
+        point.cause != PointCause::Upload && !is_withheld && self.all.borrow().contains(point)
+    }
+
     /// Deletes the points that `is_doomed` selects.
     pub(crate) fn remove_if(&self, is_doomed: impl Fn(&RestorePoint) -> bool) {
         for point in self.all().into_iter().filter(is_doomed) {
             self.all.send_modify(|all| all.retain(|other| !other.is_same(&point)));
-            if let Err(error) = fs::remove_dir_all(self.folder_of(&point)) {
+            // Deleting a large file takes longer than an election timeout.
+            let discard = |bin: TempDir| {
+                let bin = BackgroundDrop::from(bin);
+                fs::rename(self.folder_of(&point), bin.path())
+            };
+            let discarded = TempDir::new_in(&self.folder).and_then(discard);
+            if let Err(error) = discarded.or_else(|_| fs::remove_dir_all(self.folder_of(&point))) {
                 tracing::warn!(store = %point.instance, %error, "can't delete a restore point");
             }
         }
@@ -240,6 +272,7 @@ impl RestorePoints {
             files_after,
             data_after,
             unfinished,
+            returns_to,
             failure,
         } = change;
         let id = self.all().iter().map(|one| one.id.saturating_add(1)).fold(taken_at.0, u64::max);
@@ -255,6 +288,7 @@ impl RestorePoints {
             digest,
             size,
             unfinished,
+            returns_to,
             failure,
         }
     }

@@ -141,7 +141,7 @@ impl DataAccess {
         let view = mesh.view();
         let mut nodes = self.keepers(mesh, &point.instance);
         nodes.retain(|id| {
-            point.cause != PointCause::Upload
+            self.providers.restore_points().may_offer(point)
                 && *id != self.state.id()
                 && self.state.reads_0_4(*id)
                 && view.node(*id).is_some_and(|node| {
