@@ -47,6 +47,8 @@ pub struct WithdrawnMigration {
     scope: String,
     version: u64,
     paths: String,
+    /// Whether the data that has them is about to be reinstated.
+    pub is_temporary: bool,
 }
 
 impl Restores {
@@ -345,6 +347,7 @@ fn refuse(order: Option<&RestoreOrder>) -> Result<(), WithdrawnMigration> {
         scope,
         version: order.version,
         paths: order.paths(),
+        is_temporary: order.action == RestoreAction::Reinstate,
     })
 }
 

@@ -146,7 +146,7 @@ pub enum DataLine {
     StoreId(String),
     /// The number of keys, databases or objects that were backed up or restored.
     Entries(u64),
-    /// The preview or the outcome of going back.
+    /// The preview or the outcome of a restore.
     Restore(RestoreState),
     /// One side of a conflict.
     Conflict(ConflictingWrite),

@@ -404,12 +404,15 @@ async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
     run("store restore books/all --undo --yes").await.ok();
     assert_eq!(both().await, [20, 20]);
 
-    // A correction comes back with its data.
+    // A correction must be undone before the original can come back.
+    let reinstate = "store restore books/all --before-version 3 --undo --yes";
     deploy(&[INIT, DOUBLE, DOUBLE]).await.ok();
-    run("store restore books/all --before-version 3 --undo --yes").await.ok();
+    assert!(run(reinstate).await.refused().contains("corrected since"));
+    run("store restore books/all --before-version 5 --yes").await.ok();
+    run(reinstate).await.ok();
     assert_eq!(both().await, [0, 0]);
-    assert!(run("store restore books/all --undo --yes").await.ok().contains("to its version 5"));
-    assert_eq!(both().await, [40, 40]);
+    run("store restore books/all --undo --yes").await.ok();
+    assert_eq!(both().await, [20, 20]);
 
     // The next store of this name has no orders.
     run("app rm books").await.ok();

@@ -19,6 +19,7 @@ use wattle_node_local::timestamp;
 use super::overview::{SiteOutcome, instances_of, repetition, reported, withdrawal};
 use super::subject::{Subject, version_for};
 use super::{CONCURRENT_SITES, GoingBack};
+use crate::apply::refused_migrations;
 use crate::output::print;
 use crate::{revert, versions};
 
@@ -173,6 +174,9 @@ impl GoingBack {
         ensure!(!self.instances.is_empty(), "`{}` has no site yet", self.scope.store);
         let named = orders.named()?.clone();
         let version = version_for(&self.history, &named)?;
+        if let Some(to) = version {
+            self.check_revert(&orders, to).await?;
+        }
         let mut sites = self.preview(&orders).await?;
 
         let verb = if named.action == RestoreAction::Withdraw { "withdraws" } else { "reinstates" };
@@ -206,6 +210,20 @@ impl GoingBack {
         self.declare(&orders).await?;
 
         self.follow(&named, version, &mut sites).await
+    }
+
+    /// Fails if version `to` would be refused once the `orders` are in force, as after a correction of its migrations.
+    async fn check_revert(&self, orders: &Orders, to: u64) -> Result<()> {
+        let mut history = versions::of(&self.node().client()?, &self.scope.store.app).await?;
+        history.restore_orders.extend(orders.all.iter().map(|(order, _)| order.clone()));
+        let (_, app) = revert::with_data(self.node(), &history, to, None, false)?;
+        ensure!(
+            refused_migrations(&app, &history)?.is_empty(),
+            "nothing was changed, because the migrations of version {to} are withdrawn or were corrected since. First undo the \
+             version that corrected them, with --all-sites; see: wattle app history {}",
+            self.scope.store.app
+        );
+        Ok(())
     }
 
     /// The preview of each store at each site, or its last report. Fails if the orders could restore nothing.

@@ -86,14 +86,8 @@ impl Subject {
 /// The version that fits the data after `order`, unless its sites get one already.
 pub(super) fn version_for(history: &HistoryReply, order: &RestoreOrder) -> Result<Option<u64>> {
     let is_withdrawn = order.action == RestoreAction::Withdraw;
-    // Undoing a reinstatement returns to the data of any correction that came before it.
-    let was_reinstated = history
-        .restore_orders
-        .iter()
-        .any(|one| one.action == RestoreAction::Reinstate && one.has_subject_of(order));
-    let may_be_later = !is_withdrawn || was_reinstated;
     let mut target = newest(history, |info, app| {
-        fits(order, app) && has_worked(info) && (may_be_later || info.number < order.version)
+        fits(order, app) && has_worked(info) && (!is_withdrawn || info.number < order.version)
     })?;
     if target.is_none() && !is_withdrawn {
         target = newest(history, |_, app| fits(order, app))?;

@@ -240,7 +240,13 @@ impl JobTask {
         let Some(mesh) = self.host.state.mesh() else { return Ok(()) };
         let declared = restores::newest_version(mesh, &self.provider.app);
         let checked = restores::read(mesh).check_run(instance, &self.migrations.files, &declared);
-        checked.map_err(|why| SqlError::new(SqlErrorKind::Refused, why.to_string()))
+        checked.map_err(|why| {
+            if why.is_temporary {
+                SqlError::new(SqlErrorKind::Busy, "an undo is about to restore the store")
+            } else {
+                SqlError::new(SqlErrorKind::Refused, why.to_string())
+            }
+        })
     }
 
     /// Whether these migrations are withdrawn, and the app's newest version has others.
