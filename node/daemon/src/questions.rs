@@ -18,11 +18,11 @@ use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
-    ContinueStore, ContinueWith, FOLLOWERS_QUESTION, GO_BACK_QUESTION, IMPORT_STORE_QUESTION,
-    KEY_VALUE_QUESTION, LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS, MESSAGE_CHANGE_QUESTION,
-    MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION,
-    OUTBOX_QUESTION, PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep, SHOW_MESSAGE_QUESTION,
-    SQL_QUESTION, TAKE_OVER_QUESTION, WAITING_QUESTION,
+    ContinueStore, ContinueWith, FOLLOWERS_QUESTION, IMPORT_STORE_QUESTION, KEY_VALUE_QUESTION,
+    LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS, MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION,
+    OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION,
+    PARKED_QUESTION, RESTORE_POINT_QUESTION, RESTORE_STORE_QUESTION, RestoreStep,
+    SHOW_MESSAGE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION, WAITING_QUESTION,
 };
 use wattle_node_api::{DATABASES_QUESTION, READ_ONLY_SQL_QUESTION};
 use wattle_node_base::question::{Question, json_line};
@@ -152,7 +152,7 @@ impl QuestionService {
             IMPORT_STORE_QUESTION => self.data.answer_import(question),
             OFFICE_COPIES_QUESTION => self.data.answer_copies(question),
             FOLLOWERS_QUESTION => self.followers.answer(question),
-            GO_BACK_QUESTION => self.data.answer_go_back(question),
+            RESTORE_POINT_QUESTION => self.data.answer_point_request(question),
             CONFLICTS_QUESTION => self.data.answer_conflicts(question),
             MIGRATIONS_QUESTION => self.data.answer_migrations(question),
             unknown => {
@@ -366,7 +366,7 @@ fn acts_on_declaration(question: &Question) -> bool {
         | CONTINUE_STORE_QUESTION
         | DATABASES_QUESTION
         | IMPORT_STORE_QUESTION
-        | GO_BACK_QUESTION
+        | RESTORE_POINT_QUESTION
         | KEY_VALUE_QUESTION
         | READ_ONLY_SQL_QUESTION
         | SQL_QUESTION

@@ -30,7 +30,7 @@ pub use self::store_backup::format::{
     DataOrigin, Record as BackupRecord, Section, check_backup_head, read_backup,
 };
 pub(crate) use self::store_backup::format::{Head as BackupHead, VERSION as BACKUP_VERSION};
-pub use self::store_backup::going_back::RestorePoints;
+pub use self::store_backup::restores::RestorePoints;
 pub use self::store_backup::{Uploads, read_records};
 use crate::ProviderAccess;
 use crate::followers::Followers;

@@ -4,13 +4,13 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::Digest;
 use wattle_contracts::record::RestoreOrder;
 
-/// The question whose arguments are a [`GoBack`]. Its response has a [`DataLine::Restore`](crate::DataLine::Restore).
-pub const GO_BACK_QUESTION: &str = "restore-point";
+/// The question whose arguments are a [`PointRequest`]. Its response has a [`DataLine::Restore`](crate::DataLine::Restore).
+pub const RESTORE_POINT_QUESTION: &str = "restore-point";
 
 /// A request to the node that serves a store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum GoBack {
+pub enum PointRequest {
     /// Previews an order that is not declared yet.
     PreviewOrder(Box<RestoreOrder>),
     /// Previews the undo of the last restore, unless an order has made that.

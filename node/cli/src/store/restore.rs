@@ -16,7 +16,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, RestoreState, StoreInstance};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::restores::Restores;
-use wattle_node_api::{DataLine, GO_BACK_QUESTION, GoBack, HistoryReply, NodesReply};
+use wattle_node_api::{DataLine, HistoryReply, NodesReply, PointRequest, RESTORE_POINT_QUESTION};
 
 use self::overview::{SiteOutcome, instances_of, site_flag};
 pub(crate) use self::status::{obstacle, unfinished, unprotected};
@@ -78,7 +78,7 @@ pub(crate) struct Restore {
 }
 
 /// A restore without a file, with what it applies to.
-struct GoingBack {
+struct PointRestore {
     args: Restore,
     history: HistoryReply,
     restores: Restores,
@@ -96,7 +96,7 @@ impl Restore {
             let Self { first: file, replace, at, .. } = self;
             return backup::Restore { file, store, replace, at }.run().await;
         }
-        let command = GoingBack::new(self).await?;
+        let command = PointRestore::new(self).await?;
         match (command.args.before_version, command.args.moment) {
             (Some(version), _) if command.args.undo => command.reinstate(version).await,
             (Some(version), _) => command.before_version(version).await,
@@ -106,7 +106,7 @@ impl Restore {
     }
 }
 
-impl GoingBack {
+impl PointRestore {
     async fn new(args: Restore) -> Result<Self> {
         let store = &args.first.to_string_lossy().parse::<ComponentId>()?;
         let client = args.at.node.client()?;
@@ -176,7 +176,7 @@ impl GoingBack {
         let (upload, digest) = restore.upload(replica).await?;
 
         let mut outcome =
-            self.ask(instance, replica, GoBack::PreviewUpload { upload, digest }).await;
+            self.ask(instance, replica, PointRequest::PreviewUpload { upload, digest }).await;
         if let Some(RestoreState::Unconfirmed(preview)) = &mut outcome.state {
             preview.taken_at.0 = taken_at.0;
         }
@@ -192,7 +192,7 @@ impl GoingBack {
             } else {
                 None
             };
-            self.ask(&instance, replica, GoBack::PreviewUndo).await
+            self.ask(&instance, replica, PointRequest::PreviewUndo).await
         };
         let mut sites: Vec<_> = stream::iter(self.instances.clone())
             .map(preview)
@@ -237,7 +237,7 @@ impl GoingBack {
 
         let confirm = |site: SiteOutcome| async move {
             let Some(preview) = site.preview() else { return site };
-            let request = GoBack::Confirm { point: preview.point, token: preview.token };
+            let request = PointRequest::Confirm { point: preview.point, token: preview.token };
             self.ask(&site.instance, site.replica, request).await
         };
         let sites: Vec<_> =
@@ -255,7 +255,7 @@ impl GoingBack {
         &self,
         instance: &StoreInstance,
         replica: Option<NodeId>,
-        request: GoBack,
+        request: PointRequest,
     ) -> SiteOutcome {
         let mut state = None;
         let mut on_line = |line| {
@@ -264,7 +264,7 @@ impl GoingBack {
             }
             Ok(true)
         };
-        let question = (GO_BACK_QUESTION, &request);
+        let question = (RESTORE_POINT_QUESTION, &request);
         match self.at(instance).ask_at(replica, &instance.store, question, &mut on_line).await {
             Ok(_) => SiteOutcome { instance: instance.clone(), state, error: None, replica },
             Err(error) => SiteOutcome::failed(instance, &error),

@@ -5,9 +5,9 @@
 pub(super) mod atomic;
 mod dump;
 pub(super) mod format;
-pub(super) mod going_back;
 mod import;
 mod load;
+pub(super) mod restores;
 mod uploads;
 
 use std::sync::Arc;

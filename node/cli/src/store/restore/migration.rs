@@ -12,13 +12,13 @@ use wattle_contracts::record::{
     App, Migration, RestoreAction, RestoreOrder, RestoreState, StoreInstance,
 };
 use wattle_mesh_core::restores::Readiness;
-use wattle_node_api::GoBack;
+use wattle_node_api::PointRequest;
 use wattle_node_api::signing::Asked;
 use wattle_node_local::timestamp;
 
 use super::overview::{SiteOutcome, instances_of, repetition, reported, withdrawal};
 use super::subject::{Subject, version_for};
-use super::{CONCURRENT_SITES, GoingBack};
+use super::{CONCURRENT_SITES, PointRestore};
 use crate::apply::refused_migrations;
 use crate::output::print;
 use crate::{revert, versions};
@@ -52,7 +52,7 @@ impl Orders {
     }
 }
 
-impl GoingBack {
+impl PointRestore {
     pub(super) async fn before_version(&self, version: u64) -> Result<()> {
         let store = &self.scope.store;
         let earlier = self.restores.orders().rfind(|order| {
@@ -230,7 +230,7 @@ impl GoingBack {
     async fn preview(&self, orders: &Orders) -> Result<Vec<SiteOutcome>> {
         let ask = async |(order, instance): (&RestoreOrder, &StoreInstance)| {
             let mut site =
-                self.ask(instance, None, GoBack::PreviewOrder(Box::new(order.clone()))).await;
+                self.ask(instance, None, PointRequest::PreviewOrder(Box::new(order.clone()))).await;
             if site.error.is_some() {
                 site.state = self.last_report(order, instance);
             }

@@ -13,7 +13,7 @@ use wattle_contracts::record::{
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{HistoryReply, NodesReply};
 
-use super::GoingBack;
+use super::PointRestore;
 use crate::deploy::{confirm, is_interactive};
 use crate::output::{print, print_json, print_outcome, rfc3339, shown};
 
@@ -85,7 +85,7 @@ impl SiteOutcome {
     }
 }
 
-impl GoingBack {
+impl PointRestore {
     /// Shows the previews of `sites` below the `plan`, and returns whether to go on.
     pub(super) fn approve(&self, plan: &str, sites: &[SiteOutcome]) -> Result<bool> {
         let previews = sites.iter().flat_map(SiteOutcome::preview_lines);

@@ -25,7 +25,7 @@ use wattle_contracts::record::{
 use wattle_contracts::store_identity::Incarnation;
 use wattle_mesh_core::restores::{PointCause, RestorePoint, Restores};
 use wattle_mesh_net::BodyStream;
-use wattle_node_api::{DataLine, GoBack};
+use wattle_node_api::{DataLine, PointRequest};
 use wattle_node_base::question::Question;
 use wattle_node_base::restores::{self, newest_version};
 use wattle_node_local::timestamp;
@@ -68,11 +68,11 @@ struct PausedStore<'a> {
 }
 
 impl DataAccess {
-    /// Executes a [`GoBack`]. It continues if the operator disconnects.
-    pub fn answer_go_back(&self, question: &Question) -> Result<BodyStream, CallError> {
+    /// Executes a [`PointRequest`]. It continues if the operator disconnects.
+    pub fn answer_point_request(&self, question: &Question) -> Result<BodyStream, CallError> {
         let store = self.restorable(&question.target)?;
-        let request: GoBack = question.read()?;
-        let writes = matches!(request, GoBack::Confirm { .. });
+        let request: PointRequest = question.read()?;
+        let writes = matches!(request, PointRequest::Confirm { .. });
         let operation = if writes { "restore, confirm" } else { "restore, preview" };
         self.admit(question, ALL_PARTS, operation.into())?;
         Ok(channel_response(lines_of(move |_| async move {
@@ -113,26 +113,26 @@ impl DataAccess {
 }
 
 impl Restorable {
-    async fn answer(&self, request: GoBack) -> Result<RestoreState> {
+    async fn answer(&self, request: PointRequest) -> Result<RestoreState> {
         let mesh = self.node.state.mesh_started()?;
         let restores = restores::read(mesh);
         let points = self.points();
         let point = match &request {
-            GoBack::PreviewOrder(order) => {
+            PointRequest::PreviewOrder(order) => {
                 return Ok(match self.compare_for(order, &restores).await? {
                     Ok(comparison) => RestoreState::Unconfirmed(comparison.preview),
                     Err(state) => state,
                 });
             }
-            GoBack::PreviewUndo => RestorePoint::before_last_restore(&points)
+            PointRequest::PreviewUndo => RestorePoint::before_last_restore(&points)
                 .filter(|point| point.cause == PointCause::Restore)
                 .cloned(),
-            GoBack::PreviewUpload { upload, digest } => {
+            PointRequest::PreviewUpload { upload, digest } => {
                 let (backup, _) = self.node.uploads.finish(&self.store.id, *upload, *digest)?;
                 let change = Change::new(&self.instance, self.incarnation, PointCause::Upload);
                 Some(self.shelf().keep(change, backup.data()).await?)
             }
-            GoBack::Confirm { point, .. } => points.into_iter().find(|one| one.id == *point),
+            PointRequest::Confirm { point, .. } => points.into_iter().find(|one| one.id == *point),
         };
         let Some(point) = point else { return Ok(RestoreState::NoPoint) };
         if let Err(state) = point.usable() {
@@ -149,7 +149,7 @@ impl Restorable {
             checked.context("the earlier state has a schema that the app no longer fits")?;
         }
         match request {
-            GoBack::Confirm { token, .. } if token == comparison.preview.token => {
+            PointRequest::Confirm { token, .. } if token == comparison.preview.token => {
                 match self.pause(comparison).await? {
                     Ok(paused) => self.replace(paused, PointCause::Restore).await,
                     Err(state) => Ok(state),
