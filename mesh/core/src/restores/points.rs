@@ -177,6 +177,18 @@ impl RestorePoint {
         if self.cause == PointCause::Upload {
             return !newer.is_empty() || self.taken_at.plus(KEEP_UPLOAD) < now;
         }
-        newer.len() >= MAX_POINTS || (!has_open_order && self.taken_at.plus(KEEP) < now)
+        (newer.len() >= MAX_POINTS && !self.encloses_migration(all))
+            || (!has_open_order && self.taken_at.plus(KEEP) < now)
+    }
+
+    /// Whether it belongs to a restore or its undo with a migration in between, whose point would otherwise pass for an ancestor.
+    fn encloses_migration(&self, all: &[Self]) -> bool {
+        let own: Vec<&Self> = all.iter().filter(|one| one.instance == self.instance).collect();
+        own.iter().any(|undo| {
+            let Some(start) = undo.returns_to else { return false };
+            let mut between = own.iter().filter(|one| start < one.id && one.id < undo.id);
+            (self.id == start || self.id == undo.id)
+                && between.any(|one| one.cause == PointCause::Migration)
+        })
     }
 }

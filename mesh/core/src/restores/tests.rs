@@ -345,3 +345,20 @@ fn only_a_site_reports_for_its_store_and_only_the_home_for_a_shared_one() {
         assert!(!may_have_served(&instance, spec, &signer(south).unwrap(), &cell("hq")));
     }
 }
+
+#[test]
+fn a_restore_that_was_undone_never_hides_the_point_of_a_migration() {
+    let mut points = vec![
+        point(1, PointCause::Migration, &[], &["2"]),
+        point(2, PointCause::Restore, &[], &[]),
+        point(3, PointCause::Migration, &[], &["2"]),
+        RestorePoint { returns_to: Some(2), ..point(4, PointCause::Restore, &[], &[]) },
+    ];
+    points.extend((5..10).map(|id| point(id, PointCause::Restore, &[], &[])));
+    assert!(points.iter().all(|one| !one.is_obsolete(&points, UnixMillis(10), false)));
+
+    let order = order(10, RestoreAction::Withdraw, named(&["2"]));
+    let found =
+        Restores::default().target(&order, &instance(), (&order.files, &reverted()), &points);
+    assert_eq!(found, Ok(&points[0]));
+}
