@@ -95,6 +95,8 @@ struct Packing {
     preface: Preface,
     /// Whether the section renews the office's copy.
     renews_copy: bool,
+    /// Whether no answer would tell this end that the follower has lost its place.
+    is_one_way: bool,
 }
 
 /// A frame, for those who must read a bundle.
@@ -145,6 +147,7 @@ impl Carrier {
             note: Digest::of(follower.as_bytes()).hex(),
             preface,
             renews_copy: self.renewer_of_copy(turn, &instance) == Some(purpose),
+            is_one_way: turn.known.one_way.is_some(),
             instance,
         };
 

@@ -149,7 +149,14 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
     gap.trip().await;
     lose_archives(&gap);
     ship.verb(["sql", STOCK, RESTOCK]).await.ok();
-    bundle(ship, "pack", stick, &["--one-way"]).await.ok();
+    sell(ship, 2, 100_000).await;
+    let packed: Value = bundle(ship, "pack", stick, &["--one-way", "--json"]).await.json();
+    assert!(
+        bytes(&packed["packed"][0]) > 1_000_000 + 800_000 + 600_000,
+        "all three stores: {packed}"
+    );
     bundle(office, "sync", stick, &[]).await.ok();
     assert_eq!(units(&gap).await, 1_400);
+    assert!(size_of_shop(&gap).await > 600_000);
+    assert!(!office.verb(["store", "history", SHOP]).await.ok().contains("GAP"));
 }

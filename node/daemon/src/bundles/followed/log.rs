@@ -48,12 +48,15 @@ impl Packing {
 
         let was_whole = progress.as_ref().is_some_and(Progress::is_whole);
         let mut continued = None;
-        if progress.is_some() && backlog != Backlog::TooLarge {
+        let mut unconfirmed = None;
+        if self.is_one_way && self.purpose == Purpose::History {
+            unconfirmed = progress.filter(Progress::is_whole).map(|progress| progress.last);
+        } else if progress.is_some() && backlog != Backlog::TooLarge {
             continued = self.send_all(self.packer(progress), out).await?;
         }
         let (point, role) = match continued {
             Some(reached) => reached,
-            None => self.send_base(out).await?,
+            None => self.send_base(unconfirmed, out).await?,
         };
 
         if self.renews_copy {
@@ -85,7 +88,12 @@ impl Packing {
         Ok(if is_empty { Backlog::Empty } else { Backlog::Other })
     }
 
-    async fn send_base(&self, out: &FrameSender) -> Result<(Point, SourceRole)> {
+    /// Sends all data. A history may still have the `unconfirmed` state.
+    async fn send_base(
+        &self,
+        unconfirmed: Option<Point>,
+        out: &FrameSender,
+    ) -> Result<(Point, SourceRole)> {
         let mut base = self.packer(None);
         let first = base.next().await?.context(NO_LEADER)?;
 
@@ -94,7 +102,7 @@ impl Packing {
         let note = folder.join(&self.note);
         let saved = tokio::fs::read(&note).await.unwrap_or_default();
         let mut earlier: Vec<Point> = wire::decode(&saved).unwrap_or_default();
-        for &last in &earlier {
+        for &last in unconfirmed.iter().chain(&earlier) {
             let changes = self.packer(Some(Progress { last, ..Progress::default() }));
             if self.send_all(changes, out).await?.is_some() {
                 break;
