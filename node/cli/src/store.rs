@@ -8,6 +8,7 @@ mod conflicts;
 mod copy;
 #[cfg(feature = "sqlite")]
 mod databases;
+#[cfg(feature = "sqlite")]
 mod export;
 #[cfg(feature = "sqlite")]
 mod formats;

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use wattle_contracts::id::ComponentId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-pub use self::imports::LocalData;
+pub use self::imports::{LocalData, check_bucket};
 
 /// Maximum wait for the writes in progress.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

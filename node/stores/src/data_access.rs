@@ -25,7 +25,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 pub(crate) use self::background_drop::BackgroundDrop;
-pub(crate) use self::store_backup::atomic::HALF_IMPORTED;
+pub(crate) use self::store_backup::atomic::is_journal_entry;
 pub use self::store_backup::format::{
     DataOrigin, Record as BackupRecord, Section, check_backup_head, read_backup,
 };

@@ -68,6 +68,13 @@ pub trait ProviderAccess: Send + Sync {
         request: KeyValueRequest,
     ) -> BoxFuture<'a, Result<KeyValueReply, CallError>>;
 
+    /// The same for a caller that has passed the pauses of `store`, or is restoring it.
+    fn execute_admitted<'a>(
+        &'a self,
+        store: &'a ComponentId,
+        request: KeyValueRequest,
+    ) -> BoxFuture<'a, Result<KeyValueReply, CallError>>;
+
     /// Lists one page of the keys in all buckets of a key-value store.
     fn keys<'a>(
         &'a self,

@@ -309,6 +309,9 @@ async fn keys(shop: &Shop) {
     let expected = "bucket,key,value,expires_at\n\"default\",\"007\",\\x00ff,\n\"default\",\"anna\",\"=tea\",\n";
     assert_eq!(String::from_utf8(shop.read("raw.csv")).unwrap(), expected);
     shop.refuses("import shop/carts usual", "must be a backup or CSV").await;
+
+    let put = ["store", "kv", "put", "shop/carts", "a", "1", "--bucket", ".wattle-import"];
+    assert!(shop.nodes[0].verb(put).await.refused().contains("is reserved"));
 }
 
 /// A backup with `count` keys or objects, which all have this `value`.
@@ -350,12 +353,23 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
             node.restart().await;
         }
 
+        // A later rollback would erase this copy.
+        let has_keys = contract == "wasi:keyvalue";
+        if has_keys {
+            eventually("keys are copied", PATIENCE, async || {
+                let answer = shop.nodes[0].verb(["store", "copy", "shop/carts", store]).await;
+                holds(answer.code == Some(0), &answer.stderr)
+            })
+            .await;
+        }
+
         eventually("the store serves", PATIENCE, async || {
             let answer = shop.store(&format!("backup {store} after")).await;
             holds(answer.code == Some(0), &answer.stderr)
         })
         .await;
-        let after = String::from_utf8(shop.read("after")).unwrap();
+        let after = String::from_utf8_lossy(&shop.read("after")).into_owned();
+        assert_eq!(after.contains("anna"), has_keys);
         assert_eq!(["earlier", "later"].map(|value| after.matches(value).count()), [3, 0]);
         shop.store(&format!("import {store} few --replace")).await.ok();
     }

@@ -63,10 +63,9 @@ impl Export {
             let app = declared_app(&self.at.node.client()?, store).await?;
             let mut known = KnownDatabases::declared(app.as_ref(), store);
             // A history, the office's copy and Wattle 0.3 don't list databases. Any other failure recurs in the backup.
-            if self.at.moment.is_none() {
-                _ = known.add_stored(&self.at).await;
+            if self.at.moment.is_none() && known.add_stored(&self.at).await.is_ok() {
+                self.content.database = Some(known.choose(None)?);
             }
-            self.content.database = Some(known.choose(None)?);
         }
         self.check_file()?;
 
@@ -149,6 +148,13 @@ impl Export {
         if !is_found {
             ensure!(!others.is_empty(), "`{store}` has no database yet");
             bail!("`{store}` has no database `{wanted}`; choose one with --database: {others}");
+        }
+        if !others.is_empty() && self.content.database.is_none() {
+            let tables = sqlite_file::texts(&sqlite_file::open(to)?, APP_TABLES)?;
+            ensure!(
+                !tables.is_empty(),
+                "the database `{wanted}` of `{store}` has no table; choose one with --database: {others}"
+            );
         }
         if !others.is_empty() && self.content.table.is_none() {
             eprintln!(

@@ -77,6 +77,14 @@ impl ProviderAccess for ProviderHost {
         self.served_stores().execute(store, request)
     }
 
+    fn execute_admitted<'a>(
+        &'a self,
+        store: &'a ComponentId,
+        request: KeyValueRequest,
+    ) -> BoxFuture<'a, Result<KeyValueReply, CallError>> {
+        self.served_stores().execute_admitted(store, request)
+    }
+
     fn keys<'a>(
         &'a self,
         store: &'a ComponentId,

@@ -17,7 +17,7 @@ use super::embedded::{EmbeddedStore, Handled};
 use super::{Attempt, AttemptOutcome, KeyPage, Store};
 use crate::backends::{BackendSource, Service};
 use crate::error::BackendError;
-use crate::pauses::{LocalData, Pauses};
+use crate::pauses::{LocalData, Pass, Pauses, check_bucket};
 use crate::replication::ReplicaAccess;
 
 /// Maximum length of a chain of switched stores that is followed.
@@ -144,15 +144,13 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         backend: StoreBackend<'_>,
         request: KeyValueRequest,
     ) -> Result<StoreOutcome, CallError> {
-        let data = LocalData::Keys(self.0.tables());
-        let _pass =
-            self.0.restore_pauses().admit(store, data, request.operation.is_write()).await?;
+        let _pass = self.admit(store, &request).await?;
         if let Some(end) = self.0.hold_end(store) {
             end.await?;
             if !self.serves(&self.0.desired_state(), store) {
                 return Ok(StoreOutcome::Moved(request));
             }
-            return self.execute(store, request).await.map(StoreOutcome::Reply);
+            return self.execute_admitted(store, request).await.map(StoreOutcome::Reply);
         }
         match self.try_handle(store, backend, request).await {
             Ok(reply) => Ok(StoreOutcome::Reply(reply)),
@@ -175,14 +173,12 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         request: KeyValueRequest,
         attempt: Attempt,
     ) -> AttemptOutcome {
-        let data = LocalData::Keys(self.0.tables());
-        let _pass =
-            match self.0.restore_pauses().admit(store, data, request.operation.is_write()).await {
-                Ok(pass) => pass,
-                Err(error) => {
-                    return AttemptOutcome::Reply(KeyValueReply::Failed(error.to_string()), 0);
-                }
-            };
+        let _pass = match self.admit(store, &request).await {
+            Ok(pass) => pass,
+            Err(error) => {
+                return AttemptOutcome::Reply(KeyValueReply::Failed(error.to_string()), 0);
+            }
+        };
         let request = match leader.handle_once(request, attempt).await {
             AttemptOutcome::NotServed(request) => request,
             outcome => return outcome,
@@ -206,6 +202,21 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
     pub fn execute<'s>(
         self,
         store: &'s ComponentId,
+        request: KeyValueRequest,
+    ) -> BoxFuture<'s, Result<KeyValueReply, CallError>>
+    where
+        'a: 's,
+    {
+        Box::pin(async move {
+            let _pass = self.admit(store, &request).await?;
+            self.execute_admitted(store, request).await
+        })
+    }
+
+    /// The same for a caller that has passed the pauses of `store`, or is restoring it.
+    pub fn execute_admitted<'s>(
+        self,
+        store: &'s ComponentId,
         mut request: KeyValueRequest,
     ) -> BoxFuture<'s, Result<KeyValueReply, CallError>>
     where
@@ -213,7 +224,12 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
     {
         Box::pin(async move {
             let mut store = store.clone();
-            for _ in 0..MAX_SWITCHES {
+            for switches in 0..MAX_SWITCHES {
+                let _pass = if switches == 0 {
+                    Pass::default()
+                } else {
+                    self.admit(&store, &request).await?
+                };
                 if let Some(end) = self.0.hold_end(&store) {
                     end.await?;
                 }
@@ -233,6 +249,16 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
             }
             Err(unreachable(format!("`{store}` was switched more than {MAX_SWITCHES} times")))
         })
+    }
+
+    async fn admit(
+        self,
+        store: &ComponentId,
+        request: &KeyValueRequest,
+    ) -> Result<Pass<'a>, CallError> {
+        check_bucket(&request.bucket)?;
+        let data = LocalData::Keys(self.0.tables());
+        self.0.restore_pauses().admit(store, data, request.operation.is_write()).await
     }
 
     async fn try_handle(

@@ -71,3 +71,12 @@ impl Pauses {
         self.rollback_wanted.notified().await;
     }
 }
+
+/// Refuses the bucket of the journal, which only an import may use.
+pub fn check_bucket(bucket: &str) -> Result<(), CallError> {
+    if bucket == IMPORT_JOURNAL {
+        let why = format!("the bucket `{bucket}` is reserved: choose another name");
+        return Err(CallError::new(ErrorKind::NotAllowed, why));
+    }
+    Ok(())
+}

@@ -13,7 +13,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{Base64Bytes, DataLine, KeyValueAction, KeyValueQuery};
 use wattle_node_base::question::Question;
-use wattle_node_providers::pauses::LocalData;
+use wattle_node_providers::pauses::{LocalData, check_bucket};
 
 use super::{DataAccess, invalid, response};
 use crate::ProviderAccess;
@@ -45,6 +45,7 @@ impl DataAccess {
             _ => return Err(invalid(format!("`{store}` is not a key-value store"))),
         }
         KeyValueRequest { bucket: bucket.clone(), operation: Op::Open }.check().map_err(invalid)?;
+        check_bucket(&bucket)?;
         let operation = match action {
             KeyValueAction::Get(_) => "get",
             KeyValueAction::Put(..) | KeyValueAction::PutExpiring(..) => "put",
@@ -109,7 +110,8 @@ impl OperatorBucket {
     pub(super) async fn ask(&self, operation: Op) -> Result<KeyValueReply, String> {
         let request = KeyValueRequest { bucket: self.name.clone(), operation };
         request.check().map_err(|error| error.to_string())?;
-        match timeout(REQUEST_TIMEOUT, self.providers.execute(&self.store, request)).await {
+        match timeout(REQUEST_TIMEOUT, self.providers.execute_admitted(&self.store, request)).await
+        {
             Ok(Ok(KeyValueReply::Failed(why))) => Err(why),
             Ok(reply) => reply.map_err(|error| error.message),
             Err(_) => Err(format!(

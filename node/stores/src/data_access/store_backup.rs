@@ -12,7 +12,7 @@ mod uploads;
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -204,26 +204,15 @@ impl DataAccess {
                 }
                 RestoreStep::Finish { upload, digest, is_atomic } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest)?;
-                    if replace && !is_atomic {
+                    let entries = if is_atomic {
+                        atomic::import(&access, &store, file, replace).boxed().await?
+                    } else if replace {
                         // A refused file must leave no restore point.
-                        let contents = store.open().await?;
-                        load::check_backup(&store, &contents, &mut file.clone()).await?;
-                    }
-                    let load = if is_atomic {
-                        ensure!(
-                            access.imports_atomically(&store),
-                            "the store has changed during the upload, so nothing was imported: try again"
-                        );
-                        // The restore point must not be of half an earlier import.
-                        store.await_import().await?;
-                        atomic::import(&store, &uploads, file, replace).boxed()
+                        load::check_backup(&store, &store.open().await?, &mut file.clone()).await?;
+                        let load = load::load(&store, &uploads, file, replace).boxed();
+                        access.undoably(&store.id, Some(digest), load).await?
                     } else {
-                        load::load(&store, &uploads, file, replace).boxed()
-                    };
-                    let entries = if replace {
-                        access.undoably(&store.id, (!is_atomic).then_some(digest), load).await?
-                    } else {
-                        load.await?
+                        load::load(&store, &uploads, file, replace).boxed().await?
                     };
                     if let Some(instance) = instance {
                         let event = StoreEventKind::Restored { at: timestamp::now() };

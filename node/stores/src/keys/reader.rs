@@ -9,10 +9,10 @@ use wattle_contracts::provider::{
     KeyValueOperation as Op, KeyValueReply, KeyValueRequest, StoredValue,
 };
 use wattle_node_local::timestamp;
-use wattle_node_storage::state::{IMPORT_JOURNAL, KeyOf, KeySnapshot};
+use wattle_node_storage::state::{KeyOf, KeySnapshot};
 
 use super::{Entry, KEYS_AT_ONCE, KeyStore};
-use crate::data_access::HALF_IMPORTED;
+use crate::data_access::is_journal_entry;
 
 /// The size of the values that are taken from a snapshot at once, in bytes.
 const SNAPSHOT_BYTES: usize = 1 << 20;
@@ -68,6 +68,15 @@ impl<'a> KeyReader<'a> {
 
     /// The next key, which may be gone since it was listed; `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<Entry>> {
+        while let Some(((bucket, key), value)) = self.next_stored().await? {
+            if !is_journal_entry(&bucket, &key)? {
+                return Ok(Some(((bucket, key), value)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_stored(&mut self) -> Result<Option<Entry>> {
         while self.ready.is_empty() {
             if let Some((bucket, _)) = self.listed.first().cloned() {
                 self.read_batch(bucket).await?;
@@ -85,12 +94,7 @@ impl<'a> KeyReader<'a> {
             }
         }
 
-        let entry = self.ready.pop_front();
-        ensure!(
-            entry.as_ref().is_none_or(|((bucket, _), _)| bucket != IMPORT_JOURNAL),
-            HALF_IMPORTED
-        );
-        Ok(entry)
+        Ok(self.ready.pop_front())
     }
 
     async fn read_snapshot(&mut self, mut snapshot: Box<KeySnapshot>) -> Result<()> {

@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all, try_join};
 use tokio::sync::mpsc;
@@ -24,6 +24,7 @@ use wattle_node_providers::pauses::LocalData;
 use wattle_node_providers::replication::Tenure;
 
 use self::journal::Journal;
+pub(crate) use self::journal::is_journal_entry;
 use super::format::{Section, Writer};
 use super::{Access, Contents, QUEUED_LINES, ServedStore, Uploads, dump, load};
 use crate::data_access::DataAccess;
@@ -31,11 +32,7 @@ use crate::replicas::DataPlace;
 
 /// The bounds on the time between two searches for interrupted imports. A waiting request asks for one.
 const MIN_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The error of a reader that finds a journal in its snapshot.
-pub(crate) const HALF_IMPORTED: &str =
-    "an import into the store was in progress at that moment: try again, or choose another time";
+const MAX_SEARCH_INTERVAL: Duration = Duration::from_secs(15);
 
 impl DataAccess {
     /// Whether an import into `store` can be atomic: only this node serves it, and any successor knows journals.
@@ -110,7 +107,7 @@ impl ServedStore {
         Ok(())
     }
 
-    async fn has_journal(&self) -> bool {
+    pub(super) async fn has_journal(&self) -> bool {
         self.data_in(&self.place()).has_import_journal(&self.id).await
     }
 
@@ -148,12 +145,18 @@ impl ServedStore {
 
 /// Imports `backup`, and returns the number of its keys or objects.
 pub(super) async fn import(
+    node: &DataAccess,
     store: &ServedStore,
-    uploads: &Uploads,
     mut backup: Section,
     replace: bool,
 ) -> Result<u64> {
+    ensure!(
+        node.imports_atomically(store),
+        "the store has changed during the upload, so nothing was imported: try again"
+    );
+    let uploads = &*node.uploads;
     let parts = load::check_backup(store, &store.open().await?, &mut backup).await?;
+    store.await_import().await?;
     let _pause = store.pause().await?;
 
     let work = async {
@@ -179,7 +182,8 @@ pub(super) async fn import(
         drop(earlier);
 
         match written {
-            Ok(count) => journal.remove().await.map(|()| count).map_err(|error| in_doubt(&error)),
+            // The restore point must stay even if this fails, since the import may be committed.
+            Ok(count) => Ok(journal.remove().await.map(|()| count)),
             Err(error) => Err(match roll_back(store, &contents, uploads).await {
                 Ok(_) => anyhow!("{error:#}; nothing was imported"),
                 Err(why) => anyhow!(
@@ -188,22 +192,38 @@ pub(super) async fn import(
             }),
         }
     };
-    store.in_one_tenure(work.boxed()).await
+
+    let work = store.in_one_tenure(work.boxed()).boxed();
+    let committed = if replace { node.undoably(&store.id, None, work).await? } else { work.await? };
+    committed.map_err(|error| in_doubt(&error))
 }
 
 /// Restores the data in the journal, if that is complete, and removes it. Returns whether it was. The store is paused.
 async fn roll_back(store: &ServedStore, contents: &Contents, uploads: &Uploads) -> Result<bool> {
     let journal = Journal::of(store, contents);
-    let Some(count) = journal.parts().await? else { return journal.remove().await.map(|()| false) };
+    let Some(records) = earlier_records(store, contents, uploads).await? else {
+        return journal.remove().await.map(|()| false);
+    };
+
+    let parts = load::check(records.clone(), contents).await?;
+    load::overwrite(store, contents, &parts, None, uploads, records).await?;
+    journal.remove().await.map(|()| true)
+}
+
+/// The records in the journal, in a temporary file; `None` unless the store has half an import.
+pub(super) async fn earlier_records(
+    store: &ServedStore,
+    contents: &Contents,
+    uploads: &Uploads,
+) -> Result<Option<Section>> {
+    let journal = Journal::of(store, contents);
+    let Some(count) = journal.parts().await? else { return Ok(None) };
 
     let mut file = uploads.temporary_file()?;
     for number in 0..count {
         file = append(uploads, file, journal.part(number).await?).await?;
     }
-    let records = Section::of(file)?;
-    let parts = load::check(records.clone(), contents).await?;
-    load::overwrite(store, contents, &parts, None, uploads, records).await?;
-    journal.remove().await.map(|()| true)
+    Ok(Some(Section::of(file)?))
 }
 
 /// The records of the store, in a temporary file.

@@ -4,21 +4,30 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::Result;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use wattle_node_providers::blobstore::{ObjectSnapshot, SnapshotEntry};
 use wattle_node_providers::sql::DatabasesSnapshot;
 use wattle_node_storage::state::IMPORT_JOURNAL;
 
-use super::atomic::HALF_IMPORTED;
+use super::atomic::{earlier_records, is_journal_entry};
 use super::format::{Data, Record, Section, Writer};
-use super::{Contents, ServedStore, Uploads};
+use super::{Access, Contents, ServedStore, Uploads};
 use crate::keys::KeyReader;
 
 /// Writes the records of `store`, and returns its number of keys, databases or objects.
 pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) -> Result<u64> {
-    match store.open().await? {
+    let contents = store.open().await?;
+    // Data that does not serve is never rolled back.
+    if matches!(store.access, Access::Replica(_))
+        && store.has_journal().await
+        && let Some(earlier) = earlier_records(store, &contents, uploads).await?
+    {
+        return records(earlier, out).await;
+    }
+
+    match contents {
         Contents::Keys => keys(store, out).await,
         Contents::Databases(all) => databases(all.snapshot().await?, uploads, out).await,
         Contents::Containers(all) => {
@@ -26,6 +35,17 @@ pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) ->
             spawn_blocking(move || objects(snapshot, out)).await?
         }
     }
+}
+
+async fn records(all: Section, mut out: Writer) -> Result<u64> {
+    let mut all = all.records();
+    let mut count = 0;
+    while let Some((record, bytes)) = all.try_next().await? {
+        count += u64::from(!matches!(record, Record::Container(_)));
+        out.record(record, bytes.size(), bytes.data()).await?;
+    }
+    out.flush().await?;
+    Ok(count)
 }
 
 async fn keys(store: &ServedStore, mut out: Writer) -> Result<u64> {
@@ -65,11 +85,14 @@ fn objects(snapshot: Box<dyn ObjectSnapshot>, mut out: Writer) -> Result<u64> {
     let runtime = Handle::current();
     let mut count = 0;
     snapshot.walk(&mut |entry| match entry {
-        SnapshotEntry::Container(IMPORT_JOURNAL) => Err(anyhow::anyhow!(HALF_IMPORTED)),
+        SnapshotEntry::Container(IMPORT_JOURNAL) => Ok(()),
         SnapshotEntry::Container(name) => {
             runtime.block_on(out.record(Record::Container(name.into()), 0, stream::empty().boxed()))
         }
         SnapshotEntry::Object { container, name, size, data } => {
+            if is_journal_entry(container, &name)? {
+                return Ok(());
+            }
             count += 1;
             let record = Record::Object { container: container.into(), name };
             runtime.block_on(out.record(record, size, data))

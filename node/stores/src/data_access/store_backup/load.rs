@@ -11,6 +11,7 @@ use wattle_contracts::provider::{
     BlobOperation, BlobRequest, KeyValueOperation as Op, KeyValueRequest, SqlErrorKind, SqlReply,
     SqlRequest, SqlStatement, SqlValue, StoredValue,
 };
+use wattle_node_providers::pauses::check_bucket;
 use wattle_node_providers::sql::{APP_TABLES, Databases};
 use wattle_node_storage::state::IMPORT_JOURNAL;
 
@@ -180,7 +181,7 @@ pub(super) async fn check(backup: Section, contents: &Contents) -> Result<BTreeS
     while let Some(found) = records.try_next().await? {
         match (found, contents) {
             ((Record::Key { bucket, key, .. }, value), Contents::Keys) => {
-                ensure!(bucket != IMPORT_JOURNAL, "the bucket `{bucket}` is reserved");
+                check_bucket(&bucket).map_err(|error| anyhow!(error.message))?;
                 KeyValueRequest { bucket, operation: Op::Get(key) }.check()?;
                 KeyValueRequest::check_values(usize::try_from(value.size())?)?;
             }

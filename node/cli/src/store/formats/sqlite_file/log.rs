@@ -31,9 +31,9 @@ pub(super) fn is_complete(database: &Connection, path: &Path) -> Result<bool> {
     let length = log.as_ref().map(File::metadata).transpose()?.map_or(0, |log| log.len());
     let salt = field::<8>(log.as_ref(), LOG_SALT);
 
-    // It is -1 without a log.
+    // It is -1 in other journal modes.
     let recovered: i64 = database.query_row("PRAGMA wal_checkpoint", [], |row| row.get(1))?;
-    let recovered = u32::try_from(recovered).unwrap_or(0);
+    let Ok(recovered) = u32::try_from(recovered) else { return Ok(true) };
     let page_size: u32 = database.query_row("PRAGMA page_size", [], |row| row.get(0))?;
 
     let index = File::open(beside(path, "-shm")).ok();

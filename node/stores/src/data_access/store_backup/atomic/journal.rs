@@ -3,7 +3,7 @@
 //! It is the records of a backup in numbered parts. The entry [`COUNT`] follows them, and only then does the import change
 //! anything. Deleting that entry commits the import, which works on a full disk too.
 
-use anyhow::{Context as _, Error, Result, bail};
+use anyhow::{Context as _, Error, Result, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
@@ -115,4 +115,13 @@ impl<'a> Journal<'a> {
             }
         }
     }
+}
+
+/// Whether a key or an object in a snapshot belongs to a journal. Fails if it shows that the snapshot has half an import.
+pub(crate) fn is_journal_entry(group: &str, name: &str) -> Result<bool> {
+    ensure!(
+        (group, name) != (IMPORT_JOURNAL, COUNT),
+        "an import into the store is unfinished: try again"
+    );
+    Ok(group == IMPORT_JOURNAL)
 }
