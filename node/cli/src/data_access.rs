@@ -113,16 +113,17 @@ impl StoreArgs {
         Ok((Asker::new(&self.node, &nodes)?, node))
     }
 
-    /// The kind of `store`. That of a removed one is in its history.
+    /// The kind of `store`. At an earlier time it may have had another, or it may have been removed since.
     pub(crate) async fn kind_of(&self, store: &ComponentId) -> Result<ProviderKind> {
-        let app = declared_app(&self.node.client()?, store).await?;
-        match (spec_of(app.as_ref(), store), self.moment) {
-            (Err(error), Some(moment)) => {
-                let (_, _, state) = self.find_past(moment, store).await?;
-                ProviderKind::embedded(&state.contract).ok_or(error)
-            }
-            (spec, _) => Ok(spec?.kind.clone()),
+        if let Some(moment) = self.moment {
+            let (_, _, PastState { contract, .. }) = self.find_past(moment, store).await?;
+            return ProviderKind::embedded(&contract).with_context(|| {
+                format!("this version of Wattle can't read a store of `{contract}`")
+            });
         }
+
+        let app = declared_app(&self.node.client()?, store).await?;
+        Ok(spec_of(app.as_ref(), store)?.kind.clone())
     }
 
     /// The state of `store` at `moment`, and the way to its node. The store may have been removed since.

@@ -220,13 +220,7 @@ impl Round<'_> {
         let place = host.followers.archive(follower).await?.progress().cloned();
         let Some(place) = place.filter(|place| place.piece.is_none()) else { return Ok(false) };
 
-        let view = host.data.state.view()?;
-        let live: Vec<_> = view
-            .alive()
-            .map(|node| node.id)
-            .filter(|node| self.replicas.contains(node) && !host.data.state.is_gone(*node))
-            .collect();
-        for node in live {
+        for node in self.former_replicas() {
             let want = Want::Former(place.clone());
             let pull = Pull { purpose: *purpose, is_for_follower: false, want, confirmation: None };
             let segment =
@@ -240,6 +234,26 @@ impl Round<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// The live nodes that have had a replica, and their neighbours that may have had one before this node started.
+    fn former_replicas(&self) -> Vec<NodeId> {
+        let Identity { purpose, instance, .. } = &self.follower.id;
+        let state = &self.host.data.state;
+        let desired = state.published();
+        let Some(spec) = purpose.declaration(&desired, &instance.store) else { return Vec::new() };
+
+        let view = state.view().unwrap_or_default();
+        let cells: BTreeSet<_> =
+            self.replicas.iter().filter_map(|node| Some(&view.node(*node)?.cell)).collect();
+        let nodes = view.alive().filter(|node| {
+            let labels = &node.about.labels;
+            self.replicas.contains(&node.id)
+                || cells.contains(&node.cell)
+                    && instance.is_used_by(labels)
+                    && carries(labels, &spec.on)
+        });
+        nodes.map(|node| node.id).filter(|node| !state.is_gone(*node)).collect()
     }
 
     /// The live sources in order, and whether an air gap lies before all nodes of the store.

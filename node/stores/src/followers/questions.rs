@@ -277,7 +277,9 @@ fn explain(why: Unrestorable) -> anyhow::Error {
                 rfc3339(to_ms.next_multiple_of(1000))
             )
         }
-        Unrestorable::Lost => anyhow!("a segment of the history is damaged or missing"),
+        Unrestorable::Lost => anyhow!(
+            "a segment of the history is damaged or missing; to read it again: wattle store history APP/STORE --verify"
+        ),
         Unrestorable::Ambiguous => {
             anyhow!(
                 "the store's clock was set back, so that time occurred twice: choose an earlier or a later one"

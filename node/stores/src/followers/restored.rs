@@ -113,6 +113,7 @@ impl Restored {
         names: Vec<SegmentName>,
         index: u64,
     ) -> Result<()> {
+        let doubted = archive.faults().names();
         let mut segments = archive.read_ahead(names);
         while let Some((name, segment)) = segments.try_next().await? {
             let segment = segment.ok_or_else(|| archive.lose(name))?;
@@ -121,6 +122,16 @@ impl Restored {
                 archive.change_faults(|faults| faults.note_unfit(name));
             }
             outcome?;
+
+            // A later segment may be lost for good, and must not hide this one.
+            if doubted.contains(&name)
+                && archive
+                    .catalog()
+                    .run(name.run)
+                    .is_some_and(|run| !archive.faults().is_unfit(run))
+            {
+                archive.change_faults(|faults| faults.forget(|other| *other == name));
+            }
         }
         Ok(())
     }

@@ -36,7 +36,7 @@ impl FollowerHost {
             let is_due = status
                 .verified
                 .is_none_or(|at| at.abs_diff(timestamp::now().0) >= TRIAL_INTERVAL_MILLIS);
-            if is_due && !status.periods.is_empty() {
+            if is_due && !(status.periods.is_empty() && status.faults.names().is_empty()) {
                 // The status has the failure.
                 _ = self.verify(follower).await;
             }
@@ -76,10 +76,10 @@ impl FollowerHost {
         // A fault that nothing can mend fails one trial. After that, it is a gap.
         let mut outcome = Ok(());
         for run in archive.faults().doubted_runs(archive.catalog()) {
-            let known = archive.faults().clone();
+            let known = archive.faults().names();
             match self.try_run(follower, &mut archive, &run).await {
                 Ok(()) => archive.change_faults(|faults| faults.forget(|name| name.run == run.id)),
-                Err(error) if *archive.faults() != known => outcome = Err(error),
+                Err(error) if !archive.faults().names().is_subset(&known) => outcome = Err(error),
                 Err(_) => {}
             }
         }
@@ -107,14 +107,20 @@ impl FollowerHost {
 
     async fn try_run(&self, follower: &Follower, archive: &mut Archive, run: &Run) -> Result<()> {
         let restored = self.followers.restore(&follower.id, archive, run, u64::MAX).await?;
-        if let Some(first) = run.base.first()
-            && !restored.machine.damaged_extents(Arc::new(|| false)).await?.is_empty()
-        {
-            // No single change was refused, so none of its states is known to be right.
-            archive.change_faults(|faults| faults.note_unfit(*first));
-            bail!("the restored data differs from its checksums");
+        if restored.machine.damaged_extents(Arc::new(|| false)).await?.is_empty() {
+            return Ok(());
         }
-        Ok(())
+
+        // No single change was refused, so only the states that have passed the last trial are known to be right.
+        let known = archive.faults().names();
+        let verified = follower.with(|status| status.verified);
+        let mut names = run.base.iter().chain(&run.changes);
+        if !names.clone().any(|name| known.contains(name))
+            && let Some(first) = names.find(|name| Some(name.end.max(name.received)) > verified)
+        {
+            archive.change_faults(|faults| faults.note_unfit(*first));
+        }
+        bail!("the restored data differs from its checksums")
     }
 
     pub(super) async fn clean(&self, follower: &Follower) -> Result<()> {

@@ -78,7 +78,7 @@ pub(super) async fn restore(size_mib: u64, report: &mut Report) -> Result<()> {
     report.check(
         "additional memory for restoring the store itself",
         text,
-        live.node as f64 / 1024.0,
+        (live.node + live.command) as f64 / 1024.0,
         MEMORY,
     );
     Ok(())
@@ -112,6 +112,10 @@ async fn restore_ours(file: &Path, size_mib: u64) -> Result<(Cost, Cost)> {
     let to_file = Cost::of(command, &[&keeper]).await?;
     file_has_all_rows(&exported, size_mib)?;
 
+    drop([keeper, till]);
+    let till = site.start("till", false).await?;
+    let keeper = site.start("keeper", false).await?;
+    sql(&site, &keeper, "SELECT 1").await?;
     let command = site.command(&keeper, &["store", "restore", STORE, "--at", &time, "--yes"]);
     let live = Cost::of(command, &[&keeper, &till]).await?;
     has_all_rows(&sql(&site, &till, COUNT).await?, size_mib)?;
