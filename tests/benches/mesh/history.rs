@@ -8,6 +8,7 @@ mod shop;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use wattle_tests::ports;
 
 use self::shop::{SHOP, Shop};
 use crate::commands::Options;
@@ -68,12 +69,24 @@ async fn sales(
 async fn all_sites(count: usize, report: &mut Report) -> Result<()> {
     eprintln!("a query of all sites");
     let site = Site::at(places::on_disk("all-sites")?)?;
-    let office = site.start_with("office", &["--label", "cell=hq"]).await?;
+    let address = ports::udp().to_string();
+    let office = site.start_at("office", &address, &["--label", "cell=hq"]).await?;
     site.declare(&office, &manifest("per = \"cell\"\non = { has = \"till\" }"))?;
 
     let mut tills = Vec::new();
     for number in 0..count {
-        let flags = ["--label", "has=till", "--label", &format!("cell=shop-{number}")];
+        // Like real shops, they know only the office. With a host directory, each would dial all others.
+        let cell = format!("cell=shop-{number}");
+        let flags = [
+            "--label",
+            "has=till",
+            "--label",
+            &cell,
+            "--host-directory",
+            "off",
+            "--join",
+            &address,
+        ];
         tills.push(site.start_with(&format!("till-{number}"), &flags).await?);
     }
     for till in &tills {

@@ -76,7 +76,8 @@ impl Site {
         self.spawn(place.command(&self.wattle), name, &flags).await
     }
 
-    async fn start_at(&self, name: &str, listen: &str, flags: &[&str]) -> Result<Node> {
+    /// Starts a node that listens at this address.
+    pub(crate) async fn start_at(&self, name: &str, listen: &str, flags: &[&str]) -> Result<Node> {
         self.spawn(Command::new(&self.wattle), name, &[flags, &["--listen", listen]].concat()).await
     }
 
