@@ -19,7 +19,7 @@ use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, DeclaredStore,
     KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, PastState,
-    ReplicaSet, SQL_QUESTION,
+    RESTORE_POINT_QUESTION, ReplicaSet, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -269,8 +269,12 @@ impl StoreArgs {
                     return Err(error);
                 };
                 if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
-                    let refusal =
-                        anyhow!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);
+                    let refusal = if question == RESTORE_POINT_QUESTION {
+                        // That command has its own ways to a site without contact.
+                        anyhow!("{} can't be reached", copy.instance)
+                    } else {
+                        anyhow!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance)
+                    };
                     return Err(with_rebuild(refusal, &client, Some(&copy)).await);
                 }
                 eprintln!("wattle: using the {}", office_copy::origin(&copy, &nodes));
@@ -396,7 +400,8 @@ impl StoreArgs {
                 && candidates.iter().all(|node| node.status == MemberStatus::Offline);
             if is_far && !spec.office_copy {
                 bail!(
-                    "`{store}`{place} is across an air gap; with `office_copy = true`, bundles bring a copy of it to the office"
+                    "`{store}`{place} is across an air gap: run the command there. With `office_copy = true`, \
+                     bundles bring a read-only copy of it to the office"
                 );
             }
             if let Some(why) = problem {

@@ -195,10 +195,13 @@ impl FoundFollowers {
         }
 
         let names = nodes.names();
-        let silent = self
-            .failed
-            .iter()
-            .map(|(node, why)| format!("{} may have it, but {why}", names.short(*node)));
+        let silent = self.failed.iter().map(|(node, why)| {
+            let is_far =
+                nodes.nodes.iter().any(|it| it.id == *node && it.status == MemberStatus::Offline);
+            let advice =
+                if is_far { ": take a bundle to its site, and run the command there" } else { "" };
+            format!("{} may have it, but {why}{advice}", names.short(*node))
+        });
         let causes: BTreeSet<String> = rows().filter_map(|row| row.info.failure.clone()).collect();
         let causes: Vec<String> = causes.into_iter().chain(silent).collect();
         ensure!(causes.is_empty(), "{}", causes.join("; "));

@@ -266,7 +266,8 @@ fn explain(why: Unrestorable) -> anyhow::Error {
         }
         Unrestorable::After(end) => {
             anyhow!(
-                "the history ends at {}, and no later changes have arrived from the store",
+                "the history ends at {}, and no later changes have arrived from the store; an offline site sends \
+                 them with its next bundle",
                 rfc3339(end)
             )
         }
