@@ -27,12 +27,13 @@ pub enum LocalData<'a> {
 
 impl LocalData<'_> {
     /// Whether an import into `store` has begun and not ended.
-    pub async fn has_import_journal(self, store: &ComponentId) -> bool {
+    pub fn has_import_journal(self, store: &ComponentId) -> bool {
         match self {
             Self::Keys(tables) => tables.has_import_journal(store),
             Self::Blobs(folder) => {
                 let container = folder.join(Digest::of(IMPORT_JOURNAL.as_bytes()).hex());
-                Box::pin(tokio::fs::try_exists(container.join(PLAIN_FILES))).await.unwrap_or(false)
+                // Not on another thread: if the request yielded here, a replica could take the files over meanwhile.
+                container.join(PLAIN_FILES).exists()
             }
         }
     }
@@ -49,7 +50,7 @@ impl Pauses {
         let mut since = None;
         loop {
             let pass = self.pass(store, may_write).await;
-            if !data.has_import_journal(store).await {
+            if !data.has_import_journal(store) {
                 return Ok(pass);
             }
 

@@ -73,7 +73,7 @@ impl DataAccess {
 
     async fn roll_back_import(&self, id: ComponentId) {
         let Ok(store) = self.served_store(&id) else { return };
-        if !store.has_journal().await {
+        if !store.has_journal() {
             return;
         }
         // An import that is still running has the pause.
@@ -100,15 +100,15 @@ impl ServedStore {
 
     /// Drops any journal before all data is replaced. This is the way out if it can't be rolled back.
     pub(super) async fn abandon_import(&self, contents: &Contents) -> Result<()> {
-        if self.has_journal().await {
+        if self.has_journal() {
             let _pause = self.pause().await?;
             Journal::of(self, contents).remove().await?;
         }
         Ok(())
     }
 
-    pub(super) async fn has_journal(&self) -> bool {
-        self.data_in(&self.place()).has_import_journal(&self.id).await
+    pub(super) fn has_journal(&self) -> bool {
+        self.data_in(&self.place()).has_import_journal(&self.id)
     }
 
     fn data_in<'a>(&self, place: &'a DataPlace) -> LocalData<'a> {

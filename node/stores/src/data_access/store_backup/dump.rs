@@ -21,7 +21,7 @@ pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) ->
     let contents = store.open().await?;
     // Data that does not serve is never rolled back.
     if matches!(store.access, Access::Replica(_))
-        && store.has_journal().await
+        && store.has_journal()
         && let Some(earlier) = earlier_records(store, &contents, uploads).await?
     {
         return records(earlier, out).await;
