@@ -121,7 +121,7 @@ impl Replica {
         let is_valid = match kind {
             RaftKind::Append => {
                 position.index > 0
- && !self.is_swamped_by(&message)
+                    && !self.is_swamped_by(&message)
                     && (1..=term).contains(&position.term)
                     && convert::is_contiguous(position, &message.entries, term)
                     // The log of a replica without data stays as it is. Its refusal makes the leader offer a copy.
