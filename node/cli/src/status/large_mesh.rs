@@ -157,6 +157,7 @@ fn status(snapshot: &MeshSnapshot<'_>, cell: Option<&str>) -> String {
     let urls = urls::of_app(&nodes.nodes, &app);
     let (version, log) = (Some(2), Vec::new());
     let status = AppStatus {
+        missing_restore_points: Vec::new(),
         restores: Vec::new(),
         version,
         declared_at: None,
