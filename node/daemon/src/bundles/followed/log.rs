@@ -48,15 +48,15 @@ impl Packing {
 
         let was_whole = progress.as_ref().is_some_and(Progress::is_whole);
         let mut continued = None;
-        let mut unconfirmed = None;
-        if self.is_one_way && self.purpose == Purpose::History {
-            unconfirmed = progress.filter(Progress::is_whole).map(|progress| progress.last);
-        } else if progress.is_some() && backlog != Backlog::TooLarge {
+        if progress.is_some() && backlog != Backlog::TooLarge {
             continued = self.send_all(self.packer(progress), out).await?;
         }
+
+        // The changes come first all the same, since a base needs a leader and room on its disk.
+        let needs_base = self.is_one_way && self.purpose == Purpose::History;
         let (point, role) = match continued {
-            Some(reached) => reached,
-            None => self.send_base(unconfirmed, out).await?,
+            Some(reached) if !needs_base => reached,
+            _ => self.send_base(continued.map(|(point, _)| point), out).await?,
         };
 
         if self.renews_copy {
