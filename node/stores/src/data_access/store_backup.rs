@@ -89,8 +89,8 @@ impl DataAccess {
             question,
             lines_of(move |out| async move {
                 store.await_import().await?;
-                let (contract, taken_at) =
-                    (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
+                let contract = store.contract.clone();
+                let taken_at = timestamp::rfc3339(timestamp::now().0);
                 let mut out = Writer::new(out);
                 out.head(&Head {
                     version: VERSION,

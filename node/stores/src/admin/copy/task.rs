@@ -215,7 +215,7 @@ impl<'a> Copy<'a> {
 
     fn report_progress(&self) {
         // A slow reader misses some progress updates.
-        let (done, of) = (self.writer.count().read, self.of);
-        let _ = self.status.try_send(CopyStatus::Copying { done, of });
+        let done = self.writer.count().read;
+        let _ = self.status.try_send(CopyStatus::Copying { done, of: self.of });
     }
 }
