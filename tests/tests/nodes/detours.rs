@@ -358,20 +358,26 @@ async fn an_idempotent_call_does_not_wait_for_the_connection_to_a_silent_node_to
     a.apply(&shop.write(&mesh, "shop.toml").await).await.ok();
     a.sees_running("shop/pricing", &[&b, &c]).await;
     a.sees_running("shop/basket", &[&a]).await;
-    // Each asks both nodes, sooner or later; one of them is gone.
     let items = format!("[{}]", ["\"tea\""; 8].join(","));
     let ask = async || a.call("shop/basket", "cheapest", &items).await;
     ask().await.unwrap();
-    network.cut_off(&wires[1]);
-    ask().await.unwrap();
-    network.heal();
-    meet(&[&a, &b, &c], PATIENCE).await;
-    network.cut_off(&wires[2]);
-    ask().await.unwrap();
-    let metrics = a.metrics().await;
-    let (joined, retried) = (metrics.counter("calls_hedged"), metrics.counter("calls_retried"));
-    println!(
-        "joined by an attempt elsewhere: {joined}; made again when the connection ended: {retried}"
-    );
-    assert!(joined > 0);
+
+    // Calls go to the nearer desk, which changes with the machine's load. So a cut may meet no call.
+    for silent in wires[1..].iter().cycle().take(10) {
+        network.cut_off(silent);
+        ask().await.unwrap();
+        let metrics = a.metrics().await;
+        if metrics.counter("calls_hedged") > 0 {
+            return;
+        }
+        assert_eq!(
+            metrics.counter("calls_retried"),
+            0,
+            "a call has waited for the connection to end"
+        );
+
+        network.heal();
+        meet(&[&a, &b, &c], PATIENCE).await;
+    }
+    panic!("no call was hedged");
 }
