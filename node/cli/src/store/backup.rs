@@ -208,10 +208,11 @@ impl Restore {
         Ok((outcome, text))
     }
 
-    /// Only sends the file to `home`, or else the store's node. Returns the id and the digest of that upload.
+    /// Only sends the file, which is not [sealed](seal), to `home` or else the store's node. Returns the id and the digest
+    /// of that upload.
     pub(super) async fn upload(&self, home: Option<NodeId>) -> Result<(u64, Digest)> {
         let file = File::open(&self.file)?;
-        let size = file.metadata()?.len().saturating_sub(TRAILER_BYTES as u64);
+        let size = file.metadata()?.len();
         let begin = RestoreStep::Begin {
             size,
             replace: self.replace,

@@ -157,7 +157,7 @@ impl PointRestore {
         let file = folder.path().join("backup");
         let store = &instance.store;
         let past = StoreArgs { moment: Some(moment), ..self.at(instance) };
-        backup::Backup { store: store.clone(), file: file.clone(), at: past }.write().await?;
+        backup::receive(&past, store, &mut File::create(&file)?, &file).await?;
         // The history of an each-side store has only snapshots.
         let head = backup::head(&File::open(&file)?);
         let taken_at =

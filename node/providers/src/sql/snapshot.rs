@@ -27,7 +27,7 @@ impl DatabasesSnapshot {
         BlobSnapshot::take(folder, || Self::begin(folder, &names_in(folder)?)).1
     }
 
-    /// Writes each database to a new SQLite file in `folder`, and returns their names and files.
+    /// Writes each database to a new SQLite file in `folder`, and returns their names and files. They are not synced.
     pub fn write_to(self, folder: &Path) -> Result<Vec<(String, PathBuf)>> {
         let mut files = Vec::new();
         for (name, copy_to) in self.0 {

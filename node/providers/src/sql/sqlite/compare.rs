@@ -9,6 +9,7 @@ use anyhow::Result;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Params, Row};
 use wattle_contracts::id::Digest;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::copy;
 use crate::sql::exported::{Changes, DatabaseSummary, Differences};
@@ -31,14 +32,13 @@ const OUTBOXES: [(&str, &str); 2] =
 
 /// The fingerprint of the data that `connection` sees.
 pub(super) fn fingerprint(connection: &Connection) -> rusqlite::Result<Digest> {
-    let schema = digest_of_rows(connection, &format!("{SCHEMA} ORDER BY 1, 2"))?;
-    let mut parts = Vec::from_iter((schema != Digest::of(&[])).then(|| schema.hex()));
+    let schema = hash_of_rows(connection, &format!("{SCHEMA} ORDER BY 1, 2"))?;
+    let mut parts = Vec::from_iter(schema.map(|hash| hash.to_string()));
     // The rows of a virtual table are in its shadow tables.
     for table in names(connection, TABLES, ["main", "shadow"])? {
         if is_of_app(&table) || WRITTEN_FOR_THE_APP.contains(&table.as_str()) {
             let query = format!("SELECT * FROM main.{} NOT INDEXED", quoted(&table));
-            let rows = digest_of_rows(connection, &query)?;
-            if rows != Digest::of(&[]) {
+            if let Some(rows) = hash_of_rows(connection, &query)? {
                 parts.push(format!("{} {rows}", quoted(&table)));
             }
         }
@@ -136,27 +136,47 @@ fn compare(connection: &Connection, table: &str) -> rusqlite::Result<(Changes, V
     let same_key = all_equal(&key, "");
     let same_row = same_key.clone() + &all_equal(&(&before & &after), "COLLATE BINARY");
     let table = quoted(table);
-    let unmatched = |from: &str, other: &str, condition: &str| {
-        let matches = format!("SELECT 1 FROM {other}.{table} a WHERE 1 {condition}");
-        count(connection, &format!("{from}.{table} b WHERE NOT EXISTS ({matches})"))
+    let is_missing = |schema: &str, condition: &str| {
+        format!("NOT EXISTS (SELECT 1 FROM {schema}.{table} a WHERE 1 {condition})")
     };
-    let added = unmatched("main", "old", &same_key)?;
-    let changed = unmatched("main", "old", &same_row)?.saturating_sub(added);
-    let deleted = unmatched("old", "main", &same_key)?;
+    let differing = format!(
+        "SELECT count(*), count(*) FILTER (WHERE {}) FROM main.{table} b WHERE {}",
+        is_missing("old", &same_key),
+        is_missing("old", &same_row)
+    );
+    let (differing, added): (i64, i64) =
+        connection.query_row(&differing, [], |row| row.try_into())?;
+    let changes = Changes {
+        added: added.unsigned_abs(),
+        changed: differing.abs_diff(added),
+        deleted: count(
+            connection,
+            &format!("old.{table} b WHERE {}", is_missing("main", &same_key)),
+        )?,
+    };
 
     let new = after.difference(&before).map(|name| format!("column {name} added"));
     let dropped = before.difference(&after).map(|name| format!("column {name} dropped"));
-    Ok((Changes { added, changed, deleted }, new.chain(dropped).collect()))
+    Ok((changes, new.chain(dropped).collect()))
 }
 
-fn digest_of_rows(connection: &Connection, query: &str) -> rusqlite::Result<Digest> {
+/// The hash of the rows of `query`, if it has any.
+///
+/// Writers wait while it is computed, so it is fast and not cryptographic. A forged collision needs the right to write,
+/// with which the data can be deleted anyway.
+fn hash_of_rows(connection: &Connection, query: &str) -> rusqlite::Result<Option<u128>> {
     let mut statement = connection.prepare(query)?;
     let columns = statement.column_count();
-    Digest::of_parts(statement.query_map([], |row| encode(row, columns))?)
+    let mut rows = statement.query([])?;
+
+    let mut hasher = None;
+    while let Some(row) = rows.next()? {
+        hash_row(hasher.get_or_insert_with(Xxh3Default::new), row, columns)?;
+    }
+    Ok(hasher.map(|hasher| hasher.digest128()))
 }
 
-fn encode(row: &Row<'_>, columns: usize) -> rusqlite::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+fn hash_row(hasher: &mut Xxh3Default, row: &Row<'_>, columns: usize) -> rusqlite::Result<()> {
     for column in 0..columns {
         let (kind, number, rest): (u8, u64, &[u8]) = match row.get_ref(column)? {
             ValueRef::Null => (0, 0, &[]),
@@ -165,11 +185,11 @@ fn encode(row: &Row<'_>, columns: usize) -> rusqlite::Result<Vec<u8>> {
             ValueRef::Text(text) => (3, text.len() as u64, text),
             ValueRef::Blob(blob) => (4, blob.len() as u64, blob),
         };
-        bytes.push(kind);
-        bytes.extend_from_slice(&number.to_le_bytes());
-        bytes.extend_from_slice(rest);
+        hasher.update(&[kind]);
+        hasher.update(&number.to_le_bytes());
+        hasher.update(rest);
     }
-    Ok(bytes)
+    Ok(())
 }
 
 fn names(

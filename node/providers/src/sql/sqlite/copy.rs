@@ -48,16 +48,18 @@ impl SqlSnapshot {
     }
 }
 
-/// Copies the database that `from` has a read transaction on to the new file `to`.
+/// Copies the database that `from` has a read transaction on to the new file `to`. Most copies are temporary, so it is
+/// not synced.
 pub(super) fn copy(
     from: &Connection,
     to: &Path,
     on_step: &mut dyn FnMut() -> Result<()>,
 ) -> Result<()> {
     drop(open_private(to)?);
-    let mut copy = open(to)?;
     // An exclusive lock needs no shared memory, which network file systems lack.
-    copy.execute_batch("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF")?;
+    let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF";
+    let mut copy = open(to)?;
+    copy.execute_batch(&format!("{settings}; PRAGMA journal_mode = OFF"))?;
     // `VACUUM INTO` can't run in a transaction.
     let backup = Backup::new(from, &mut copy)?;
     loop {
@@ -70,8 +72,7 @@ pub(super) fn copy(
     drop(backup);
     drop(copy);
     // The copy has the source's journal mode. It must be readable without a log beside it.
-    let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE";
-    Ok(open(to)?.execute_batch(settings)?)
+    Ok(open(to)?.execute_batch(&format!("{settings}; PRAGMA journal_mode = DELETE"))?)
 }
 
 /// Copies the commits in the log of the database `file` into that file. If it `must_complete`, no writer is active, and it

@@ -55,6 +55,8 @@ struct Comparison {
     target: Snapshot,
     /// The fingerprint of the store's data.
     present: Digest,
+    /// Whether the point has other migrations than the store.
+    changes_migrations: bool,
 }
 
 /// A store whose writers wait, and whose data is that of a [`Comparison`].
@@ -128,9 +130,9 @@ impl Restorable {
                 .filter(|point| point.cause == PointCause::Restore)
                 .cloned(),
             PointRequest::PreviewUpload { upload, digest } => {
-                let (backup, _) = self.node.uploads.finish(&self.store.id, *upload, *digest)?;
+                let backup = self.node.uploads.take(&self.store.id, *upload, *digest)?;
                 let change = Change::new(&self.instance, self.incarnation, PointCause::Upload);
-                Some(self.shelf().keep(change, backup.data()).await?)
+                Some(self.shelf().keep_file(change, &backup.path(), *digest).await?)
             }
             PointRequest::Confirm { point, .. } => points.into_iter().find(|one| one.id == *point),
         };
@@ -139,10 +141,8 @@ impl Restorable {
             return Ok(state);
         }
 
-        let present = self.snapshot().await?;
-        let applied = present.migrations.clone();
-        let comparison = self.compare(&point, present).await?;
-        if comparison.target.migrations != applied {
+        let comparison = self.compare(&point).await?;
+        if comparison.changes_migrations {
             let declared = newest_version(mesh, &self.store.id.app);
             let checked =
                 restores.check_run(&self.instance, &comparison.target.migrations, &declared);
@@ -169,13 +169,15 @@ impl Restorable {
         let applied = self.migrations().await?;
         let declared = newest_version(self.node.state.mesh_started()?, &order.store.app);
         match restores.target(order, &self.instance, (&applied, &declared), &self.points()) {
-            Ok(point) => self.compare(point, self.snapshot().await?).await.map(Ok),
+            Ok(point) => self.compare(point).await.map(Ok),
             Err(state) => Ok(Err(state)),
         }
     }
 
-    async fn compare(&self, point: &RestorePoint, present: Snapshot) -> Result<Comparison> {
-        let backup = self.shelf().read(point).await?;
+    async fn compare(&self, point: &RestorePoint) -> Result<Comparison> {
+        let (present, backup) = tokio::join!(self.snapshot(), self.shelf().read(point));
+        let present = present?;
+        let backup = backup?;
         let contract = backup.clone().head()?.contract;
         ensure!(
             contract == self.store.contract,
@@ -185,7 +187,8 @@ impl Restorable {
         let target = Snapshot::of_backup(backup, self.shelf().scratch(point.size)?).await?;
         let changes = present.changes_since(&target).await?;
         let preview = point.preview(present.fingerprint, changes.lines, changes.resends);
-        Ok(Comparison { preview, target, present: present.fingerprint })
+        let changes_migrations = target.migrations != present.migrations;
+        Ok(Comparison { preview, target, present: present.fingerprint, changes_migrations })
     }
 
     /// Makes the writers wait, or returns the store's state if its data has changed since `comparison`.

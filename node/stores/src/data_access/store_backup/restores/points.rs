@@ -225,7 +225,28 @@ impl RestorePoints {
         let draft = self.draft()?;
         let backup = self.spool(&draft, backup).await?;
         let size = backup.size();
-        let point = self.describe(change, taken_at, digest_of(backup).await?, size);
+
+        // Writers may be waiting, so the disk and the processor work at once.
+        let file = File::open(draft.path().join(BACKUP))?;
+        let (digest, synced) =
+            tokio::join!(digest_of(backup), spawn_blocking(move || file.sync_data()));
+        synced??;
+
+        let point = self.describe(change, taken_at, digest?, size);
+        self.add(draft, point.clone()).await?;
+        Ok(point)
+    }
+
+    /// Moves the file `backup`, which is in the data folder and has this `digest`, into a new point.
+    pub(super) async fn keep_file(
+        &self,
+        change: Change,
+        backup: &Path,
+        digest: Digest,
+    ) -> Result<RestorePoint> {
+        let draft = self.draft()?;
+        let point = self.describe(change, timestamp::now(), digest, backup.metadata()?.len());
+        fs::rename(backup, draft.path().join(BACKUP))?;
         self.add(draft, point.clone()).await?;
         Ok(point)
     }
