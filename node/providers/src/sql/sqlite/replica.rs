@@ -65,8 +65,10 @@ const MAX_REPLICATED_DATABASES: usize = 10 * MAX_DATABASES;
 const LIMITS: Limits = Limits {
     max_pages: MAX_TRANSACTION_PAGES as u32,
     first_part_bytes: 16 << 20,
-    part_bytes: 1 << 20,
-    window: 8,
+    // With its last page, a part stays below 256 KiB: the allocator holds on to more of larger buffers. The window is in memory
+    // four times: in the log, in the cache of the node's database, and on its way to each of two followers.
+    part_bytes: 248 << 10,
+    window: 16,
     room: |folder| Reserve::of(folder).left_for_transient(),
 };
 
