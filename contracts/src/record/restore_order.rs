@@ -35,6 +35,12 @@ pub struct RestoreOrder {
     pub action: RestoreAction,
     /// The number of the app's version that is undone.
     pub version: u64,
+    /// The later versions that build on it, and are undone with it.
+    #[serde(default)]
+    pub successors: BTreeSet<u64>,
+    /// The version that the command declares after the order, if any.
+    #[serde(default)]
+    pub reverts_to: Option<u64>,
     /// The files that this version has added to each store. They identify the versions that need the migrated data.
     pub added: BTreeMap<LocalName, BTreeMap<String, String>>,
     /// The checksums of the first files that the store got in this version or a later one, by path.
@@ -82,6 +88,10 @@ pub enum RestoreState {
     Unneeded,
     /// The data has writes that no operator was shown.
     Unconfirmed(RestorePreview),
+    /// The data may be replaced once the next version of the app is fetched and compiled.
+    Preparing,
+    /// That version can't start, for this reason.
+    Unstartable(String),
     /// The data may be replaced, but the other stores or the app's version are not ready.
     Ready,
     /// The same, while the store's writers wait for a few seconds.
@@ -212,7 +222,14 @@ impl RestoreState {
 
     /// Whether the order needs an operator.
     pub fn is_blocked(&self) -> bool {
-        matches!(self, Self::Unconfirmed(_) | Self::NoPoint | Self::NotKept(_) | Self::Failed(_))
+        matches!(
+            self,
+            Self::Unconfirmed(_)
+                | Self::NoPoint
+                | Self::NotKept(_)
+                | Self::Failed(_)
+                | Self::Unstartable(_)
+        )
     }
 }
 
@@ -232,6 +249,10 @@ impl fmt::Display for RestoreState {
             }
             Self::NotKept(why) => {
                 write!(f, "has no restore point, since none could be taken ({why})")
+            }
+            Self::Preparing => f.write_str("waits until the next version is fetched and compiled"),
+            Self::Unstartable(why) => {
+                write!(f, "keeps its data, because the next version can't start ({why})")
             }
             Self::Ready | Self::Paused => {
                 f.write_str("is ready, and waits for the other stores of the undo")

@@ -79,6 +79,9 @@ pub struct SitePlan {
     /// The units that an operator has told not to wait for their maintenance window.
     #[serde(default, skip_serializing_if = "WindowOverrides::is_empty")]
     pub overrides: WindowOverrides,
+    /// The ids of the last [orders](super::RestoreOrder) whose data this version expects. They may arrive after it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub restores: BTreeSet<u64>,
 }
 
 impl SitePlan {
@@ -95,6 +98,7 @@ impl SitePlan {
             is_previous_withdrawn: false,
             removed: Hlc::default(),
             overrides: WindowOverrides::default(),
+            restores: BTreeSet::new(),
         }
     }
 

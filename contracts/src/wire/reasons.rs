@@ -66,6 +66,8 @@ pub enum Reason<'a> {
     MigrationFailed,
     /// A new version failed although its migrations were applied. It follows the name of the component.
     Migrated,
+    /// A version does not start on restored data, and the withdrawn one no longer serves.
+    AfterRestore,
     /// A component does not start, because its site lacks a value.
     LacksValue,
     /// The backend of this provider failed its check when the app was applied.
@@ -122,6 +124,7 @@ impl fmt::Display for Reason<'_> {
             Self::Migrating => f.write_str("migrating: "),
             Self::MigrationFailed => f.write_str("migration failed: "),
             Self::Migrated => f.write_str("after its migrations, which stay: "),
+            Self::AfterRestore => f.write_str("after the restore: "),
             Self::LacksValue => f.write_str("its site has no valid value for "),
             Self::BackendFailed(provider) => write!(f, "provider `{provider}`: "),
             Self::InManifest { file, line, column } => write!(f, "{file}:{line}:{column}: "),
@@ -168,6 +171,7 @@ impl Reason<'_> {
             | Self::LogFailed
             | Self::Migrating
             | Self::MigrationFailed
+            | Self::AfterRestore
             | Self::LacksValue
             | Self::BackendFailed(_)
             | Self::InManifest { .. }

@@ -326,6 +326,18 @@ impl DesiredState {
         self.apps.get(name).map(|(app, _)| &**app)
     }
 
+    /// Like [`Self::app`], for a caller that keeps it.
+    pub(crate) fn shared_app(&self, name: &AppName) -> Option<Arc<App>> {
+        self.apps.get(name).map(|(app, _)| Arc::clone(app))
+    }
+
+    /// Another version of an app as it would run here, with this node's labels and the overrides.
+    pub fn localized(&self, mut app: App) -> App {
+        sites::localize(&mut app, &self.labels);
+        self.settings.clone().lay_over(&mut app);
+        app
+    }
+
     /// The app with the `on` and the labels of its manifest, which cover all sites. Only [`Self::app`] is certain to
     /// have the overrides and the current homes.
     pub fn unlocalized(&self, name: &AppName) -> Option<&App> {

@@ -8,12 +8,15 @@
 //! its report finds nothing left to do. After any node's report, no node of the site looks at the order again.
 //!
 //! Until then the site keeps the version of the app that fits its schema, so its stores are restored [together](RestoreGroup).
+//! They wait until the next version [can start](Startability), since the withdrawn one [stops](WithdrawnCode) with the restore.
 //!
 //! Bounds: one order for each command of an operator, and one record of reports for each node.
 
 mod group;
 mod points;
+mod start_check;
 mod trust;
+mod withdrawn_code;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +28,13 @@ use wattle_contracts::record::{
 
 pub use self::group::{Readiness, RestoreGroup};
 pub use self::points::{PointCause, RestorePoint};
+pub use self::start_check::{Startability, parts_to_check};
 pub use self::trust::{Signer, may_have_served};
+pub use self::withdrawn_code::WithdrawnCode;
 use crate::stores::Deletions;
+
+/// Maximum number of commands whose orders a declaration names.
+const MAX_EXPECTED: usize = 16;
 
 /// The orders and reports among a node's records.
 #[derive(Debug, Clone, Default)]
@@ -100,7 +108,9 @@ impl Restores {
     /// The orders that count for `instance`, newest first. Without a site, they are those for all sites.
     pub fn standing(&self, instance: &StoreInstance) -> Vec<&RestoreOrder> {
         let given = self.given_to(instance);
-        let stands = |order: &&RestoreOrder| !given.iter().any(|other| supersedes(other, order));
+        let stands = |order: &&RestoreOrder| {
+            !given.iter().any(|other| supersedes(other, order)) && !is_included(order, &given)
+        };
         given.iter().rev().copied().filter(stands).collect()
     }
 
@@ -221,6 +231,37 @@ impl Restores {
         })
     }
 
+    /// The ids of the last orders whose data the version `app` fits, for its declaration.
+    pub fn expected_by(&self, app: &App) -> BTreeSet<u64> {
+        let expected = self.orders().filter(|order| {
+            order.store.app == app.name
+                && order.action != RestoreAction::KeepData
+                && fits(order, app)
+        });
+        let ids: BTreeSet<u64> = expected.map(|order| order.id).collect();
+        ids.into_iter().rev().take(MAX_EXPECTED).collect()
+    }
+
+    /// Whether the declaration of `app` names an order that has not arrived.
+    pub fn lacks_order(&self, app: &App) -> bool {
+        let plan = app.update.as_ref().and_then(|update| update.sites.as_ref());
+        let is_known =
+            |id: &u64| self.orders().any(|order| order.id == *id && order.store.app == app.name);
+        plan.is_some_and(|plan| !plan.restores.iter().all(is_known))
+    }
+
+    /// Whether the data of a node with `labels` has lost migrations of the version `app`, or is just losing them.
+    pub fn has_undone(&self, app: &App, labels: &Labels) -> bool {
+        let has_acted = |state: &RestoreState| state.is_done() || *state == RestoreState::Paused;
+        self.instances(app, labels).iter().any(|instance| {
+            self.standing(instance).into_iter().any(|order| {
+                order.action == RestoreAction::Withdraw
+                    && order.is_declared_by(app)
+                    && self.state(order, instance).is_some_and(has_acted)
+            })
+        })
+    }
+
     /// Whether the version `app` has migrations that are withdrawn at the site of a node with `labels`.
     pub fn is_withdrawn(&self, app: &App, labels: &Labels) -> bool {
         let instances = self.instances(app, labels);
@@ -262,10 +303,12 @@ impl Restores {
             later.any(|one| one.added == order.added && one.action == RestoreAction::Reinstate)
         };
         let everywhere = StoreInstance { store: store.clone(), site: None };
-        self.given_to(&everywhere).into_iter().find(|order| {
+        let given = self.given_to(&everywhere);
+        given.iter().copied().find(|order| {
             order.action == RestoreAction::Withdraw
                 && order.is_declared_by(app)
                 && !is_reinstated(order)
+                && !is_included(order, &given)
         })
     }
 
@@ -337,6 +380,20 @@ fn supersedes(later: &RestoreOrder, order: &RestoreOrder) -> bool {
         && order.action == RestoreAction::Reinstate
         && later.version < order.version;
     later.id > order.id && (later.has_subject_of(order) || undoes_more)
+}
+
+/// Whether `order` withdraws a version whose predecessor is withdrawn too, by another of the `given` orders. That one then
+/// counts for both, so its correction may keep the files of this one.
+fn is_included(order: &RestoreOrder, given: &[&RestoreOrder]) -> bool {
+    let is_reinstated = |wider: &RestoreOrder| {
+        given.iter().any(|one| one.action == RestoreAction::Reinstate && supersedes(one, wider))
+    };
+    order.action == RestoreAction::Withdraw
+        && given.iter().any(|wider| {
+            wider.action == RestoreAction::Withdraw
+                && wider.successors.contains(&order.version)
+                && !is_reinstated(wider)
+        })
 }
 
 fn refuse(order: Option<&RestoreOrder>) -> Result<(), WithdrawnMigration> {

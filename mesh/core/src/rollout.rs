@@ -272,6 +272,16 @@ impl Rollouts {
         self.restores = restores;
     }
 
+    /// The orders and reports that were last handled.
+    pub fn restores(&self) -> &Restores {
+        &self.restores
+    }
+
+    /// The version of `app` that this node's site takes once its data is restored, if it waits for that.
+    pub fn version_after_restore(&self, app: &AppName) -> Option<&App> {
+        self.sites.get(app)?.after_restore.as_ref()
+    }
+
     /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a
     /// component runs here, or is being started.
     pub fn handle_declared(&mut self, app: &App, is_assigned: impl Fn(&LocalName) -> bool) {

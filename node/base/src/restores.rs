@@ -2,10 +2,22 @@
 
 use std::cell::LazyCell;
 
+use futures::future::BoxFuture;
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{App, Record, RecordKey};
-use wattle_mesh_core::restores::{Restores, Signer};
+use wattle_contracts::record::{App, Record, RecordKey, RestoreOrder, StoreInstance};
+use wattle_mesh_core::restores::{Restores, Signer, Startability};
 use wattle_mesh_net::Mesh;
+
+/// Checks the version of an app that follows a restore.
+pub trait StartCheck: Send + Sync {
+    /// Whether the version that fits the data of `instance` after `order` can start. It returns within a few seconds.
+    fn check<'a>(
+        &'a self,
+        mesh: &'a Mesh,
+        instance: &'a StoreInstance,
+        order: &'a RestoreOrder,
+    ) -> BoxFuture<'a, Startability>;
+}
 
 /// The orders, with the reports that count by the roster.
 pub fn read(mesh: &Mesh) -> Restores {

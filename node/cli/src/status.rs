@@ -30,7 +30,7 @@ use super::questions::{Asker, name_unanswered};
 use super::recovery::Emergencies;
 use super::site::{SiteArgs, SiteLabel};
 use super::store::history::{self, FollowerRow};
-use super::store::restore::{unfinished, unprotected};
+use super::store::restore::{stopped, unfinished, unprotected};
 use super::{NodeArgs, apps, logs, transfers, versions};
 
 /// The number of log lines that are shown for a failing app.
@@ -120,7 +120,8 @@ impl Status {
         name_unanswered("call counts", &unanswered, &names);
         let history = versions::of(&client, name).await?;
         let only = self.site.named().map(Into::into);
-        let restores = unfinished(&history, &nodes, only.as_ref());
+        let mut restores = unfinished(&history, &nodes, only.as_ref());
+        restores.extend(reply.apps.iter().flat_map(|app| stopped(&history, app, only.as_ref())));
         let missing_restore_points = unprotected(&history, only.as_ref());
         let HistoryReply { current, version, .. } = history;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };

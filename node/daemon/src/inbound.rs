@@ -22,6 +22,7 @@ use crate::bundles::Bundles;
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
 use crate::peers::not_running;
 use crate::questions::QuestionService;
+use crate::scheduler::StartChecker;
 use crate::secrets::SecretService;
 use crate::telemetry::{Tracer, end_span};
 use crate::transfers;
@@ -34,6 +35,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) secrets: Arc<SecretService>,
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) data: DataAccess,
+    pub(crate) start_checks: StartChecker,
     pub(crate) questions: Arc<QuestionService>,
     pub(crate) bundles: Arc<Bundles>,
     pub(crate) followers: Arc<FollowerHost>,
@@ -220,6 +222,10 @@ impl InboundDispatcher {
             Protocol::Replicas => Box::pin(self.replicas.serve(caller, payload, body)).await,
             Protocol::RestorePoints => self.data.serve_point(caller, payload, body).await,
             Protocol::Secrets => Box::pin(self.secrets.reseal(caller, &header, &payload)).await,
+            Protocol::StartChecks => {
+                let mesh = self.state.mesh_started()?;
+                Box::pin(self.start_checks.serve(mesh, &route.target, &payload)).await
+            }
             Protocol::Stores => {
                 Box::pin(self.stores.serve_transfer(caller, &route.target, payload, body)).await
             }

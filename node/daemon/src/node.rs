@@ -51,7 +51,7 @@ use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
 use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
-use crate::scheduler::MAX_INSTANCES;
+use crate::scheduler::{MAX_INSTANCES, StartChecker, Starter};
 use crate::secrets::{CarriedKeys, SecretService, Secrets};
 use crate::snapshot::SnapshotSources;
 use crate::telemetry::{Logs, Telemetry, Tracer};
@@ -330,7 +330,27 @@ impl Node {
             audit.clone(),
             data_dir.bundles(),
         ));
+        let starter = Starter::new(
+            state.clone(),
+            refresher.clone(),
+            loader.clone(),
+            secrets.clone(),
+            running.clone(),
+            updates.clone(),
+            audit.clone(),
+            router.host_services(),
+        );
+        let start_checks = StartChecker {
+            starter: Arc::new(starter),
+            refresher: refresher.clone(),
+            updates: updates.clone(),
+            policy: policy.clone(),
+            loader: loader.clone(),
+            processes: processes.clone(),
+            checks: Arc::default(),
+        };
         let dispatcher = Arc::new(InboundDispatcher {
+            start_checks,
             bundles: bundles.clone(),
             state: state.clone(),
             authorizer: authorizer.clone(),

@@ -5,6 +5,7 @@ mod migrations;
 mod optimizer;
 mod probe;
 mod start;
+mod start_checks;
 mod statements;
 mod values;
 
@@ -22,6 +23,7 @@ use wattle_mesh_core::reconciler::{
     LOAD_CHECK_INTERVAL, LoadReporter, MEASURE_INTERVAL, ReconcileAction, ReconcileInputs,
     Reconciler, ReplicaStatus, StartOutcome,
 };
+use wattle_mesh_core::restores::WithdrawnCode;
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
 use wattle_node_base::pace::Pace;
@@ -35,6 +37,7 @@ use wattle_node_storage::state::KnownDamage;
 
 pub(crate) use self::start::Starter;
 use self::start::{Start, StartError, Started};
+pub(crate) use self::start_checks::StartChecker;
 pub(crate) use self::values::follow_values;
 use crate::apps::{NodeValues, Replicas};
 use crate::artifacts::ArtifactLoader;
@@ -120,6 +123,7 @@ pub(crate) struct Scheduler {
     audit: Arc<Audit>,
     mesh: Mesh,
     reconciler: Reconciler,
+    withdrawn: WithdrawnCode,
     load: LoadReporter,
     tasks: JoinSet<Start>,
     /// The latest task of each component that starts its current declaration.
@@ -164,6 +168,7 @@ impl Scheduler {
             audit,
             mesh,
             reconciler: Reconciler::default(),
+            withdrawn: WithdrawnCode::default(),
             load: LoadReporter::default(),
             tasks: JoinSet::new(),
             starts: BTreeMap::new(),
@@ -177,6 +182,12 @@ impl Scheduler {
             self.started(started);
         }
         let desired = self.state.desired();
+        let replicas = self.running.table();
+        let stops = self
+            .updates
+            .with(|rollouts| self.withdrawn.stops(&desired, &replicas, rollouts.restores()));
+        self.perform(stops, None);
+
         let actions = self.decide(&desired);
         self.executor.retain(|id| desired.target(id).is_ok());
         self.perform(actions, None);

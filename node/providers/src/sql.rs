@@ -159,6 +159,9 @@ pub trait Databases: Send + Sync {
         Box::pin(async { Err(has_no_files()) })
     }
 
+    /// Makes the writers that wait for [`Self::hold_writers`] fail, because they expect another schema.
+    fn dismiss_writers(&self, _database: &str) {}
+
     /// Replaces a database of `provider` in one transaction with the SQLite file `from`, which it may change.
     fn import<'a>(
         &'a self,

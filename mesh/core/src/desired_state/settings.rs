@@ -10,7 +10,7 @@ use wattle_contracts::record::{App, ConfigKey, ConfigRecord, Version};
 use super::with_replaced;
 
 /// The configuration overrides of all components.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct ConfigOverrides {
     components: BTreeMap<ComponentId, Arc<Values>>,
 }

@@ -119,7 +119,7 @@ impl ReplicaTable {
     }
 
     /// Whether `id` serves as it is declared now.
-    pub(super) fn is_current(&self, desired: &DesiredState, id: &ComponentId) -> bool {
+    pub(crate) fn is_current(&self, desired: &DesiredState, id: &ComponentId) -> bool {
         self.serving.get(id).is_some_and(|spec| is_declared(desired, id, spec))
     }
 

@@ -25,7 +25,7 @@ pub struct RestoreGroup<'a> {
 pub enum Readiness {
     /// It needs an operator.
     Blocked,
-    /// It has not reported.
+    /// It has not reported, or is still preparing.
     Unknown,
     /// It may be replaced, but still accepts writes.
     Ready,
@@ -37,7 +37,7 @@ impl Readiness {
     /// The readiness of stores that have reported these `states`.
     pub fn of<'a>(states: impl IntoIterator<Item = Option<&'a RestoreState>>) -> Self {
         let of_one = |state: Option<&RestoreState>| match state {
-            None => Self::Unknown,
+            None | Some(RestoreState::Preparing) => Self::Unknown,
             Some(state) if state.is_blocked() => Self::Blocked,
             Some(RestoreState::Ready) => Self::Ready,
             Some(_) => Self::Paused,

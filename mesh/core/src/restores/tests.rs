@@ -4,12 +4,16 @@ use proptest::prelude::*;
 use wattle_contracts::id::Digest;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    Migrations, ProviderKind, ProviderSpec, RecordBody, RecordKey, RestoreReports, StoreSite,
+    ComponentSpec, Migrations, ProviderKind, ProviderSpec, RecordBody, RecordKey, RestoreReports,
+    StoreSite,
 };
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::trust::UnixMillis;
 
 use super::*;
+use crate::desired_state::DesiredState;
+use crate::desired_state::tests::component;
+use crate::reconciler::{ReconcileAction, ReplicaTable};
 
 fn instance() -> StoreInstance {
     StoreInstance { store: "chain/shop".parse().unwrap(), site: None }
@@ -48,6 +52,8 @@ fn order(id: u64, action: RestoreAction, files: BTreeMap<String, String>) -> Res
         site: None,
         action,
         version: 2,
+        successors: BTreeSet::new(),
+        reverts_to: None,
         added: [(store.name.clone(), files.clone())].into(),
         store,
         files,
@@ -361,4 +367,90 @@ fn a_restore_that_was_undone_never_hides_the_point_of_a_migration() {
     let found =
         Restores::default().target(&order, &instance(), (&order.files, &reverted()), &points);
     assert_eq!(found, Ok(&points[0]));
+}
+
+#[test]
+fn the_correction_of_a_version_admits_the_unchanged_files_of_its_undone_successor() {
+    let store = instance().store;
+    let third = RestoreOrder { version: 3, ..order(1, RestoreAction::Withdraw, named(&["3"])) };
+    let second = RestoreOrder {
+        successors: [3].into(),
+        ..order(2, RestoreAction::Withdraw, named(&["2a"]))
+    };
+    let original = version(&["2a", "3"], &[]);
+    let corrected = version(&["2b", "3"], &[]);
+    let mut orders = vec![third, second];
+
+    let restores = Restores::of_orders(&orders, &[]);
+    restores.check_declare(&store, &original).unwrap_err();
+    restores.check_declare(&store, &corrected).unwrap();
+    restores.check_run(&instance(), &named(&["2b", "3"]), &corrected).unwrap();
+    assert!(restores.may_correct(&store, &original, &corrected));
+    assert!(!restores.is_withdrawn(&corrected, &cell("hq")));
+
+    // Bringing version 2 back does not bring version 3 back.
+    orders.push(order(3, RestoreAction::Reinstate, named(&["2a"])));
+    let restores = Restores::of_orders(&orders, &[]);
+    restores.check_declare(&store, &version(&["2a"], &[])).unwrap();
+    restores.check_declare(&store, &original).unwrap_err();
+}
+
+/// `app` with a component `web` that has this `code`.
+fn with_code(mut app: App, code: u8) -> App {
+    let spec = ComponentSpec { digest: Digest::of(&[code]), ..component() };
+    app.components.insert("web".parse().unwrap(), spec);
+    app
+}
+
+#[test]
+fn a_restore_waits_only_for_the_changed_parts_of_its_own_site() {
+    let mut withdrawn = with_code(version(&["2"], &[]), 2);
+    let mut next = with_code(reverted(), 1);
+    for (app, code) in [(&mut withdrawn, 2), (&mut next, 1)] {
+        let printer = ComponentSpec { per: Some("cell".into()), ..component() };
+        let till = ComponentSpec { digest: Digest::of(&[code]), ..printer.clone() };
+        app.components.insert("printer".parse().unwrap(), printer);
+        app.components.insert("till".parse().unwrap(), till);
+    }
+
+    let checked = |instance| -> Vec<String> {
+        let parts = parts_to_check(&next, Some(&withdrawn), &instance);
+        parts.iter().map(|(name, _)| name.to_string()).collect()
+    };
+    assert_eq!(checked(at("ship")), ["till"]);
+    assert_eq!(checked(instance()), ["web", "shop"]);
+}
+
+#[test]
+fn only_withdrawn_code_stops_before_its_replacement_and_only_once_its_data_goes() {
+    let web: ComponentId = "chain/web".parse().unwrap();
+    let mut code = WithdrawnCode::default();
+    let mut stops = |serving: &App, declared: &App, state| {
+        let key = SigningKey::from_seed([1; 32]).unwrap();
+        let body = RecordBody::of_app(declared.clone());
+        let record =
+            Record::sign(&key, RecordKey::App(web.app.clone()), Hlc::default(), body).unwrap();
+        let mut replicas = ReplicaTable::default();
+        replicas.serving.insert(web.clone(), serving.components[&web.name].clone().into());
+
+        let mut restores =
+            Restores::of_orders(&[order(1, RestoreAction::Withdraw, named(&["2"]))], &[]);
+        let report =
+            RestoreReport { instance: instance(), states: [(1, state)].into(), warnings: None };
+        restores
+            .reports
+            .insert(instance(), [(record.version.writer, (Hlc::default(), report))].into());
+        code.stops(&DesiredState::new([&record]), &replicas, &restores)
+    };
+
+    let withdrawn = with_code(version(&["2"], &[]), 2);
+    let revert = with_code(reverted(), 1);
+    assert_eq!(stops(&withdrawn, &withdrawn, RestoreState::Paused), []);
+    assert_eq!(stops(&withdrawn, &revert, RestoreState::NoPoint), []);
+    assert_eq!(
+        stops(&withdrawn, &revert, RestoreState::Restored),
+        [ReconcileAction::Stop(web.clone())]
+    );
+    assert_eq!(stops(&revert, &revert, RestoreState::Restored), []);
+    assert_eq!(stops(&revert, &with_code(reverted(), 3), RestoreState::Restored), []);
 }

@@ -3,6 +3,7 @@
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::record::{ComponentSpec, UpdateFailure, UpdateVerdict};
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::pilots::{absent, confined};
 use super::site::SiteTrial;
@@ -196,6 +197,8 @@ impl Rollouts {
             }
             Err(why) => format!("{name} on {}: {why}", self.me.short()),
         };
+        let is_down = !is_running && site.is_some_and(|site| site.is_previous_stopped);
+        let why = if is_down { Reason::AfterRestore.with(why) } else { why };
         let failure = UpdateFailure::new(wall, self.me, &why);
         // A line that drops after the record has arrived says nothing about the version.
         if site.is_some_and(|site| site.is_first() || matches!(health, Health::Unfetched(_))) {

@@ -115,6 +115,7 @@ impl Rollouts {
         let (update, mut plan) =
             repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
         plan.offline = offline;
+        plan.restores = self.restores.expected_by(app);
         let urgent = request.skips_window.map(|sites| if sites.is_empty() { &only } else { sites });
         if policy.window.is_none() {
             plan.overrides = WindowOverrides::default();

@@ -53,6 +53,10 @@ pub(super) struct SiteTrial {
     pub(super) opened: Option<String>,
     /// Whether the version before it is withdrawn, and does not fit the restored data.
     pub(super) is_one_way: bool,
+    /// Whether that version has stopped, because the data is restored.
+    pub(super) is_previous_stopped: bool,
+    /// The version that the unit takes once its data is restored, without the site's values.
+    pub(super) after_restore: Option<App>,
     /// The newest version, whose update defines the units.
     newest: App,
     label: String,
@@ -113,8 +117,12 @@ impl Rollouts {
         let is_withdrawn = |shelf: &Shelf, version: &SiteVersion| {
             shelf.find(&version.id).is_some_and(|one| self.restores.is_withdrawn(one.app, labels))
         };
-        let awaits_restore =
-            situation.unit.unit().site().is_some() && self.restores.holds_version(app, labels);
+        let awaits_order = self.restores.lacks_order(app)
+            && situation.running().is_some_and(|running| {
+                shelf.find(&running.id).is_none_or(|one| has_other_migrations(one.app, app))
+            });
+        let awaits_restore = situation.unit.unit().site().is_some()
+            && (awaits_order || self.restores.holds_version(app, labels));
         // Once the data is restored, the running version no longer fits it, so neither pilots nor a window delay the next.
         let must_leave =
             !awaits_restore && situation.running().is_some_and(|one| is_withdrawn(shelf, one));
@@ -153,6 +161,14 @@ impl Rollouts {
         let mut trial = situation.trial(self.me, label, (choice, base), &chooser);
         if is_one_way {
             trial.forbid_rollback();
+            let base = trial.base.as_ref().and_then(|base| shelf.find(&base.id));
+            if base.is_some_and(|base| self.restores.has_undone(base.app, labels)) {
+                trial.stop_previous();
+            }
+        }
+        if awaits_restore {
+            let (next, _) = situation.way_out(|app| self.restores.is_withdrawn(app, labels));
+            trial.after_restore = shelf.find(&next.id).map(|next| next.app.alone());
         }
         trial.opened = opened;
         trial.postponed = awaited.and_then(|(version, window)| {
@@ -320,8 +336,8 @@ impl<'a> Situation<'a> {
         (SiteVersion { retries: plan.retries_at(self.unit.unit()), ..newest }, false)
     }
 
-    /// The [target](Self::target) of a unit whose data is not restored yet. The revert may have arrived before the order,
-    /// and its trial then ends.
+    /// The [target](Self::target) of a unit whose data is not restored yet. The trial of a revert that was declared
+    /// before the order ends.
     fn held_back(
         &self,
         running: &SiteVersion,
@@ -466,6 +482,8 @@ impl<'a> Situation<'a> {
             postponed: None,
             opened: None,
             is_one_way: false,
+            is_previous_stopped: false,
+            after_restore: None,
             newest: self.app.clone(),
             label: label.into(),
             is_behind,
@@ -521,13 +539,36 @@ impl SiteTrial {
         self.base.is_none() || self.is_one_way
     }
 
-    /// Makes the unit try until the version starts. A failed probe would keep the withdrawn version serving, so only a
+    /// Makes the unit try until the version starts. A failed probe would leave the site without any, so only a
     /// pilot makes one, for the sake of the other sites.
     fn forbid_rollback(&mut self) {
         self.is_one_way = true;
         if let Some(update) = self.app.update.as_mut().filter(|_| self.pilot.is_none()) {
             update.policy.probe = None;
         }
+    }
+
+    /// Leaves of the previous version only what the next one shares. The other components then start like new ones: on
+    /// all nodes at once, and with no fallback.
+    fn stop_previous(&mut self) {
+        let Some(mut update) = self.app.update.take() else { return };
+        let mut shared = self.app.clone();
+        shared.http.clear();
+        for (name, _) in on_trial(&self.app, &update) {
+            shared.components.remove(name);
+        }
+
+        // The migrations of a correction are still new, so that its components wait for them.
+        shared.providers.retain(|name, _| update.previous.providers.contains_key(name));
+        for (name, spec) in &mut shared.providers {
+            if update.previous.migration_files(name) != self.app.migration_files(name) {
+                spec.migrations = None;
+            }
+        }
+
+        *update.previous = shared;
+        self.app.update = Some(update);
+        self.is_previous_stopped = true;
     }
 
     /// Whether this node is about to leave an earlier version.
@@ -620,4 +661,9 @@ impl SiteTrial {
         }
         Some(report)
     }
+}
+
+/// Whether `next` declares other migrations for any provider of `app`.
+fn has_other_migrations(app: &App, next: &App) -> bool {
+    app.providers.keys().any(|name| app.migration_files(name) != next.migration_files(name))
 }

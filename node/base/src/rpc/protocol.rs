@@ -30,6 +30,8 @@ pub enum Protocol {
     RestorePoints,
     /// Requests to re-seal a secret.
     Secrets,
+    /// Checks before a restore that the next version of an app can start.
+    StartChecks,
     /// Moving a store, copying into one, and finding its home.
     Stores,
     /// The progress of a node's transfers.
@@ -59,6 +61,7 @@ impl Protocol {
         .into_iter()
         .chain(is_from_itself.then_some(Self::Stores))
         .chain(is_from_itself.then_some(Self::RestorePoints))
+        .chain(is_from_itself.then_some(Self::StartChecks))
         .find(|protocol| contract.interface() == Some(protocol.interface()))
         .filter(|_| contract.version().is_none());
         named.or((*source == Source::Operator).then_some(Self::Questions))
@@ -75,6 +78,7 @@ impl Protocol {
             | Self::Parcels
             | Self::Replicas
             | Self::RestorePoints
+            | Self::StartChecks
             | Self::Stores => Source::Component(subject.clone()),
             Self::Secrets => Source::Secrets,
         };
@@ -118,6 +122,7 @@ impl Protocol {
             Self::Replicas => "replicas",
             Self::RestorePoints => "restore-points",
             Self::Secrets => "handover",
+            Self::StartChecks => "start-checks",
             Self::Stores => "stores",
             Self::Transfers => "transfers",
         }
@@ -134,6 +139,7 @@ impl Protocol {
             Self::Replicas => "send",
             Self::RestorePoints => "offer",
             Self::Secrets => "seal",
+            Self::StartChecks => "check",
             Self::Stores => "move",
             Self::Transfers => "list",
         }

@@ -1,6 +1,6 @@
 //! Waits at an offline site until its apps have taken what a bundle brought, so that the answer has their verdicts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,7 +12,7 @@ use wattle_node_api::{
 
 use crate::output::shown;
 use crate::site::{fetch_machines, fetch_roster};
-use crate::store::restore::obstacle;
+use crate::store::restore::{OpenRestores, stopped};
 use crate::versions;
 
 /// Interval between two checks.
@@ -30,7 +30,7 @@ const DRAIN_PATIENCE: Duration = Duration::from_secs(10);
 /// The state of an app at this site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// It is starting, or a version is on trial.
+    /// It is starting or restoring, or a version is on trial.
     Busy,
     /// It fails, and may yet recover.
     Failing,
@@ -38,8 +38,8 @@ enum Progress {
     Settled,
 }
 
-/// Waits at most `timeout` until the apps of this site have started, finished their update or rolled back, and the
-/// records say so. Returns a line for each app; none outside an offline site.
+/// Waits at most `timeout` until the apps of this site have restored their stores, and have started, finished their update or
+/// rolled back, and the records say so. Returns a line for each app; none outside an offline site.
 pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<String>> {
     let nodes: NodesReply = client.get("/v1/nodes").await?;
     let own = nodes.nodes.iter().find(|node| node.is_self);
@@ -52,17 +52,32 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
     }
 
     let (begun, mut is_announced, mut before) = (Instant::now(), false, None);
+    let mut without_orders = BTreeSet::new();
     let mut patient_until = begun + NOTICE_DELAY;
     loop {
         let reply: AppsReply = client.get("/v1/apps").await?;
         let states =
             reply.apps.iter().filter_map(|app| Some((app.name.clone(), state(app, own.id)?)));
         let mut states: BTreeMap<AppName, (Progress, String)> = states.collect();
-        for (app, state) in states.iter_mut().filter(|(_, state)| state.0 == Progress::Busy) {
-            if let Some(why) = obstacle(&versions::of(client, app).await?, &own.labels) {
-                *state = (Progress::Settled, format!("keeps its version: {why}"));
+        for app in &reply.apps {
+            if without_orders.contains(&app.name) {
+                continue;
             }
+            let history = versions::of(client, &app.name).await?;
+            if history.restore_orders.is_empty() {
+                without_orders.insert(app.name.clone());
+            }
+
+            let open = OpenRestores::at(&history, &nodes, &own.cell);
+            if open.awaits_version {
+                // The report may be older than the files that the bundle has brought.
+                patient_until = patient_until.max(begun + FAILURE_PATIENCE);
+            }
+            let state =
+                with_restores(states.remove(&app.name), &open, &stopped(&history, app, None));
+            states.extend(state.map(|state| (app.name.clone(), state)));
         }
+
         let any = |wanted| states.values().any(|(progress, _)| *progress == wanted);
         if any(Progress::Busy) {
             patient_until = Instant::now() + FAILURE_PATIENCE;
@@ -104,6 +119,24 @@ async fn settle_closing(client: &Client, id: &CellName, timeout: Duration) -> Re
         sleep(POLL_INTERVAL).await;
     }
     Ok(vec!["this site is closed, and this answer hands over all that is left".into()])
+}
+
+/// The `state` of an app, given its `open` restores and the lines about those after which it is `stopped`.
+fn with_restores(
+    state: Option<(Progress, String)>,
+    open: &OpenRestores,
+    stopped: &[String],
+) -> Option<(Progress, String)> {
+    if !open.obstacles.is_empty() {
+        let progress = if open.awaits_version { Progress::Failing } else { Progress::Settled };
+        Some((progress, format!("keeps its version: {}", open.obstacles.join("; "))))
+    } else if open.has_any {
+        Some((Progress::Busy, "is still restoring its data".into()))
+    } else if !stopped.is_empty() {
+        Some((Progress::Failing, format!("fails: {}", stopped.join("; "))))
+    } else {
+        state
+    }
 }
 
 /// The state of `app` at the site of the node `me`, with the words that follow its name; `None` if it has no part there.

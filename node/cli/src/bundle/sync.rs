@@ -35,7 +35,7 @@ pub(crate) struct SyncVerb {
     /// Only take, and write nothing: for a read-only medium.
     #[arg(long)]
     no_answer: bool,
-    /// At an offline site: the longest wait for the apps to start, update or roll back, so that the answer reports it.
+    /// At an offline site: the longest wait for the apps to restore, start, update or roll back, so that the answer reports it.
     #[arg(long, value_name = "TIME", default_value = "10min", value_parser = units::duration(units::SECONDS, 0..=86_400))]
     wait: Duration,
     #[command(flatten)]

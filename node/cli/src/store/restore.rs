@@ -4,6 +4,7 @@ mod migration;
 mod overview;
 mod status;
 mod subject;
+mod switch;
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -19,7 +20,8 @@ use wattle_mesh_core::restores::Restores;
 use wattle_node_api::{DataLine, HistoryReply, NodesReply, PointRequest, RESTORE_POINT_QUESTION};
 
 use self::overview::{SiteOutcome, instances_of, site_flag};
-pub(crate) use self::status::{obstacle, unfinished, unprotected};
+pub(crate) use self::status::{OpenRestores, unfinished, unprotected};
+pub(crate) use self::switch::stopped;
 use super::backup;
 use super::moment::Moment;
 use crate::data_access::StoreArgs;

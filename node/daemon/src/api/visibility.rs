@@ -84,7 +84,9 @@ impl Caller {
             for state in report.states.values_mut() {
                 match state {
                     RestoreState::Unconfirmed(preview) => preview.discards = vec![HIDDEN.into()],
-                    RestoreState::Failed(why) | RestoreState::NotKept(why) => hide(why),
+                    RestoreState::Failed(why)
+                    | RestoreState::NotKept(why)
+                    | RestoreState::Unstartable(why) => hide(why),
                     _ => {}
                 }
             }

@@ -20,7 +20,7 @@ use crate::calls::messenger;
 use crate::closing::DrainReporter;
 use crate::prefetch::{self, Prefetcher};
 use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
-use crate::scheduler::{self, Scheduler, Starter};
+use crate::scheduler::{self, Scheduler};
 use crate::secrets::fetch_site_secrets;
 use crate::timers::{self, TimerHost};
 use crate::updates::{self, UpdateDriver};
@@ -35,16 +35,7 @@ impl Node {
         messenger: &Messenger,
         stop: &CancellationToken,
     ) -> JoinHandle<()> {
-        let starter = Starter::new(
-            self.state.clone(),
-            self.refresher.clone(),
-            self.loader.clone(),
-            self.secrets.clone(),
-            self.running.clone(),
-            self.updates.clone(),
-            self.audit.clone(),
-            self.router.host_services(),
-        );
+        let start_checks = Arc::new(self.dispatcher.start_checks.clone());
         let values = self.secrets.values();
         let scheduler = Scheduler::new(
             self.state.clone(),
@@ -53,7 +44,7 @@ impl Node {
             self.loader.clone(),
             self.peers.clone(),
             self.providers.clone(),
-            Arc::new(starter),
+            start_checks.starter.clone(),
             self.running.clone(),
             self.replicas.clone(),
             self.updates.clone(),
@@ -74,7 +65,7 @@ impl Node {
         ));
         tasks.spawn(check_backends(self.providers.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(follow_migrations(self.providers.clone(), mesh.clone(), stop.clone()));
-        tasks.spawn(self.data.clone().follow_restores(mesh.clone(), stop.clone()));
+        tasks.spawn(self.data.clone().follow_restores(mesh.clone(), start_checks, stop.clone()));
         tasks.spawn(self.data.clone().roll_back_imports(stop.clone()));
         let driver = UpdateDriver {
             state: self.state.clone(),

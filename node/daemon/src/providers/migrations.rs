@@ -89,6 +89,7 @@ impl ProviderHost {
         let has_previous = Schema::has_previous(desired, provider);
         let may_run = |state: &JobState| match state {
             JobState::Applied(_) => true,
+            JobState::Failed { is_restored: true, .. } => false,
             JobState::Fetching { is_fresh, .. } | JobState::Failed { is_fresh, .. } => {
                 !is_fresh || has_previous
             }

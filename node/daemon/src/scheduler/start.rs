@@ -40,7 +40,7 @@ pub(super) enum StartError {
     /// The runtime can't bind its imports.
     #[error("{0}")]
     Bind(String),
-    /// Its databases can't be migrated, or it has failed its probe.
+    /// It lacks a value, its databases can't be migrated, or it has failed its probe.
     #[error("{0}")]
     Check(String),
     /// The task of the start has panicked.
@@ -178,6 +178,17 @@ impl Starter {
                 tokio::time::sleep(START_RETRY_DELAY).await;
             }
         }
+    }
+
+    /// Takes the steps of a start that need no data and run no code of the component.
+    pub(super) async fn rehearse(
+        self: &Arc<Self>,
+        mesh: &Mesh,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+    ) -> Result<(), StartError> {
+        let config = read_config(self, id, spec).await.map_err(StartError::Check)?;
+        self.prepare(mesh, id, spec, config).await.map(drop)
     }
 
     async fn prepare(

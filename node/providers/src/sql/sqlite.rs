@@ -220,6 +220,12 @@ impl Databases for SqliteDatabases {
         })
     }
 
+    fn dismiss_writers(&self, database: &str) {
+        if let Ok(pool) = self.pool(database) {
+            pool.dismiss_writers();
+        }
+    }
+
     fn names(&self) -> Option<Vec<String>> {
         snapshot::names_in(&self.files).ok()
     }

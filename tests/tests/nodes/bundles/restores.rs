@@ -32,7 +32,14 @@ fn till(mesh: &TestMesh, cell: &str, name: &str) -> Up {
 
 async fn office_and_ship() -> Gap {
     let mesh = TestMesh::new().await;
-    let ship = node_of(&mesh, "ship", "ship").label("role", "till");
+    let values = mesh.folder().join("values");
+    fs::create_dir(&values).unwrap();
+    let ship = node_of(&mesh, "ship", "ship").label("role", "till").args([
+        "--values-for",
+        "guestbook",
+        "--values-dir",
+        values.to_str().unwrap(),
+    ]);
     let [office, ship] = Up::start_all([node_of(&mesh, "hq", "office"), ship]).await;
     office.verb(["bundle", "offline", "ship"]).await.ok();
     let stick = mesh.folder().join("stick");
@@ -66,9 +73,14 @@ async fn write_migrations(mesh: &TestMesh, files: &[&str], databases: &[&str]) {
 
 /// Applies the guestbook with these migrations, and with `more` settings of its store.
 async fn deploy(gap: &Gap, files: &[&str], more: &str) -> Answer {
+    deploy_with(gap, files, "", more).await
+}
+
+/// The same, with these settings of its `component`.
+async fn deploy_with(gap: &Gap, files: &[&str], component: &str, more: &str) -> Answer {
     write_migrations(&gap.mesh, files, &[""]).await;
     let text = ManifestText::of_example("guestbook")
-        .with("[component.guestbook]", &format!("[component.guestbook]\n{PER_SITE}"))
+        .with("[component.guestbook]", &format!("[component.guestbook]\n{PER_SITE}\n{component}"))
         .with(
             "[provider.guests]",
             &format!("[provider.guests]\n{PER_SITE}\nmigrations = \"sql\"\n{more}"),
@@ -258,6 +270,57 @@ async fn the_office_corrects_a_migration_that_fails_on_a_ship_and_points_follow_
     office.verb(["store", "rm", STORE, "--cell", "north", "--yes"]).await.ok();
     has_points(&old, 0).await;
     has_points(&new, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ship_restores_only_for_a_version_that_can_start_and_never_keeps_the_withdrawn_code() {
+    const UNIQUE: &str = "CREATE UNIQUE INDEX once ON guests (lower(name));";
+    let gap = office_and_ship().await;
+    let Gap { office, ship, mesh, .. } = &gap;
+    let sync = async |part: &str| {
+        let apps = gap.trip().await.0["apps"].to_string();
+        assert!(apps.contains(part), "{apps}");
+    };
+    let value = mesh.write("values/printer", "lp0");
+    deploy_with(&gap, &[INIT], "config = { printer = { from_node = \"printer\" } }", "").await.ok();
+    sync("runs version 1").await;
+    sign(ship, "Anna").await;
+    deploy(&gap, &[INIT, HARMFUL], "").await.ok();
+    sync("runs version 2").await;
+    deploy(&gap, &[INIT, HARMFUL, DOUBLE], "").await.ok();
+    sync("runs version 3").await;
+
+    // The result of a restore leaves on the stick that has ordered it.
+    restore(office, "--before-version 3 --all-sites --yes").await.refused();
+    sync("runs version 4").await;
+    let status = office.verb(["status", "guestbook"]).await.stdout;
+    assert!(!status.contains("unfinished restores"), "{status}");
+
+    // Version 1 needs a value that the ship no longer has.
+    fs::remove_file(&value).unwrap();
+    sign(ship, "bo").await;
+    restore(office, "--before-version 2 --all-sites --yes").await.refused();
+    let confirm = "--site cell=ship --before-version 2";
+    sync(&format!("confirm: wattle store restore {STORE} {confirm}")).await;
+    let waits = restore(ship, &format!("{confirm} --yes")).await;
+    assert!(waits.code == Some(1) && waits.stdout.contains("printer"), "{waits:?}");
+    prints(ship, "status guestbook", "keeps its data, because the next version can't start").await;
+    has(ship, &[("bo", 1), ("Anna", 0), ("anna", 0)]).await;
+
+    // A correction has the withdrawn code and the unchanged third file, and fails only on the restored data.
+    deploy(&gap, &[INIT, UNIQUE, DOUBLE], "").await.ok();
+    let remedy = "app revert guestbook 1 --only cell=ship";
+    sync(&format!("is stopped; fix that, or run: wattle {remedy}")).await;
+    ship.call("guestbook/guestbook", "sign", "\"cy\"").await.unwrap_err();
+    fs::write(&value, "lp0").unwrap();
+    ship.verb(remedy.split(' ')).await.ok();
+    has(ship, &[("anna", 10), ("Anna", 1)]).await;
+
+    gap.trip().await;
+    ship.verb(["sql", STORE, "DELETE FROM guests WHERE name = 'Anna'"]).await.ok();
+    deploy(&gap, &[INIT, UNIQUE, DOUBLE], "").await.ok();
+    sync("runs version 8").await;
+    has(ship, &[("anna", 20)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,7 +24,7 @@ use crate::output::print;
 use crate::{revert, versions};
 
 /// Interval between two reads of the sites' reports.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The orders of one command.
 struct Orders {
@@ -206,6 +206,7 @@ impl PointRestore {
                 }
             }
             order.confirmed = tokens.into_iter().collect();
+            order.reverts_to = version;
         }
         self.declare(&orders).await?;
 
@@ -270,7 +271,8 @@ impl PointRestore {
     ) -> Result<()> {
         let Some(to) = version else {
             self.await_reports(order, sites, have_settled).await?;
-            return self.finish(sites, Some(order));
+            self.finish(sites, Some(order))?;
+            return self.await_switch(order).await;
         };
         let node = self.node();
         let client = node.client()?;
@@ -395,6 +397,8 @@ impl PointRestore {
                 site: site.clone(),
                 action,
                 version: subject.version,
+                successors: subject.successors.clone(),
+                reverts_to: None,
                 added: subject.added.clone(),
                 files,
                 confirmed: Vec::new(),

@@ -165,6 +165,9 @@ pub(super) fn advice(
                 withdrawal(instance, order.version)
             )
         }
+        Some(state @ RestoreState::Unstartable(_)) => {
+            format!("{instance}: {state}; fix that, or deploy a version that starts")
+        }
         Some(state) if state.is_blocked() => {
             format!("{instance}: {state}; to review and confirm: {}", repetition(instance, order))
         }

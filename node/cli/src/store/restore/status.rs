@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{ComponentId, Labels};
-use wattle_contracts::record::{RestoreState, RestoreWarning, StoreInstance, StoreSite};
+use wattle_contracts::id::{CellName, ComponentId};
+use wattle_contracts::record::{
+    RestoreOrder, RestoreState, RestoreWarning, StoreInstance, StoreSite,
+};
 use wattle_mesh_core::restores::fits;
 use wattle_node_api::{HistoryReply, NodesReply};
 
@@ -20,6 +22,13 @@ pub(crate) fn unfinished(
     let Ok(Some(app)) = versions::current(history) else { return Vec::new() };
     let restores = history.restores();
     let mut lines = Vec::new();
+    if restores.lacks_order(&app) {
+        lines.push(
+            "this version follows an undo that has not arrived here, so a site with other migrations keeps its version; if the \
+             undo's signer was revoked, repeat the undo, and deploy again".into(),
+        );
+    }
+
     let mut unreverted = BTreeSet::new();
     for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_stateful()) {
         let store = ComponentId::new(app.name.clone(), name.clone());
@@ -42,11 +51,7 @@ pub(crate) fn unfinished(
         for order in
             unfitting.into_iter().filter(|order| unreverted.insert((order.version, &order.site)))
         {
-            let scope = StoreInstance { store: store.clone(), site: order.site.clone() };
-            lines.push(format!(
-                "{scope}: the restore waits for a version of the app that fits it; to declare that: {}",
-                repetition(&scope, order)
-            ));
+            lines.push(lacks_version(order));
         }
     }
 
@@ -77,16 +82,57 @@ pub(crate) fn unprotected(history: &HistoryReply, only: Option<&StoreSite>) -> V
     lines
 }
 
-/// The reason why the site of a node with `labels` does not carry out an order, if it has reported one.
-pub(crate) fn obstacle(history: &HistoryReply, labels: &Labels) -> Option<String> {
-    let restores = history.restores();
-    let instances = history.restore_reports.iter().map(|report| &report.instance);
-    instances.filter(|instance| instance.is_used_by(labels)).find_map(|instance| {
-        restores.open(instance).into_iter().find_map(|order| {
-            let state = reported(history, order, instance).filter(RestoreState::is_blocked)?;
-            Some(advice(instance, Some(&state), order))
-        })
-    })
+/// The orders of an app that the stores of one cell have yet to carry out.
+#[derive(Default)]
+pub(crate) struct OpenRestores {
+    /// Whether there are any.
+    pub(crate) has_any: bool,
+    /// Whether one waits until the next version can start, which the node checks again every few seconds.
+    pub(crate) awaits_version: bool,
+    /// A line for each that needs an operator, with the next step.
+    pub(crate) obstacles: Vec<String>,
+}
+
+impl OpenRestores {
+    /// Those of the app of `history` at `cell`.
+    pub(crate) fn at(history: &HistoryReply, nodes: &NodesReply, cell: &CellName) -> Self {
+        let mut open = Self::default();
+        let Ok(Some(app)) = versions::current(history) else { return open };
+        let restores = history.restores();
+        let is_here = |instance: &StoreInstance| {
+            let mut own = nodes.nodes.iter().filter(|node| node.cell == *cell);
+            instance.site.is_some() && own.any(|node| instance.is_used_by(&node.labels))
+        };
+        let mut instances = Vec::new();
+        for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_stateful()) {
+            let store = ComponentId::new(app.name.clone(), name.clone());
+            instances.extend(instances_of(&store, spec, nodes).into_iter().filter(is_here));
+        }
+
+        for instance in &instances {
+            for order in restores.open(instance) {
+                match reported(history, order, instance) {
+                    Some(state) if state.is_done() || state == RestoreState::NoStore => continue,
+                    Some(state) if state.is_blocked() => {
+                        open.awaits_version |= matches!(state, RestoreState::Unstartable(_));
+                        open.obstacles.push(advice(instance, Some(&state), order));
+                    }
+                    _ if !fits(order, &app) => open.obstacles.push(lacks_version(order)),
+                    _ => {}
+                }
+                open.has_any = true;
+            }
+        }
+        open
+    }
+}
+
+fn lacks_version(order: &RestoreOrder) -> String {
+    let scope = StoreInstance { store: order.store.clone(), site: order.site.clone() };
+    format!(
+        "{scope}: the restore waits for a version of the app that fits it; to declare that: {}",
+        repetition(&scope, order)
+    )
 }
 
 fn warnings<'a>(
@@ -100,6 +146,6 @@ fn warnings<'a>(
     })
 }
 
-fn is_selected(instance: &StoreInstance, only: Option<&StoreSite>) -> bool {
+pub(super) fn is_selected(instance: &StoreInstance, only: Option<&StoreSite>) -> bool {
     only.zip(instance.site.as_ref()).is_none_or(|(only, site)| only == site)
 }

@@ -1,6 +1,6 @@
 //! Finds in an app's history the migrations that an undo is about, and the version that fits the restored data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wattle_contracts::id::{ComponentId, LocalName};
@@ -15,6 +15,8 @@ use crate::versions;
 pub(super) struct Subject {
     /// The version that is undone.
     pub(super) version: u64,
+    /// The later versions that build on it.
+    pub(super) successors: BTreeSet<u64>,
     /// The files that it has [added](RestoreOrder::added).
     pub(super) added: BTreeMap<LocalName, BTreeMap<String, String>>,
     /// The [files](RestoreOrder::files) of each store.
@@ -26,7 +28,12 @@ impl Subject {
     pub(super) fn of_order(history: &HistoryReply, order: &RestoreOrder) -> Self {
         let alike = history.restore_orders.iter().filter(|one| one.added == order.added);
         let files = alike.map(|one| (one.store.name.clone(), one.files.clone())).collect();
-        Self { version: order.version, added: order.added.clone(), files }
+        Self {
+            version: order.version,
+            successors: order.successors.clone(),
+            added: order.added.clone(),
+            files,
+        }
     }
 
     /// The migrations that `version` has added to `store` alone.
@@ -39,7 +46,7 @@ impl Subject {
         let before = before.unwrap_or_else(|| App::new(store.app.clone()));
         let mut added = additions(&before, &app);
         added.retain(|name, _| *name == store.name);
-        Self { version, files: added.clone(), added }.including(store)
+        Self { version, successors: BTreeSet::new(), files: added.clone(), added }.including(store)
     }
 
     /// The migrations that `version` and its successors have added to `store` and the app's other stores.
@@ -58,10 +65,12 @@ impl Subject {
             before.providers.get(name).is_some_and(|spec| spec.kind.is_stateful())
         });
 
+        let mut successors = BTreeSet::new();
         for info in history.versions.iter().rev().filter(|info| info.number > version) {
             let Some(later) = versions::app_of(info)? else { continue };
             // A revert or a correction does not build on it.
             if additions(&later, &app).is_empty() {
+                successors.insert(info.number);
                 for (name, first) in additions(&before, &later) {
                     files.entry(name).or_insert(first);
                 }
@@ -69,7 +78,7 @@ impl Subject {
         }
         // The revert drops a store that is newer, and leaves its data alone.
         files.retain(|name, _| before.providers.contains_key(name));
-        Self { version, added, files }.including(store)
+        Self { version, successors, added, files }.including(store)
     }
 
     fn including(self, store: &ComponentId) -> Result<Self> {
@@ -86,9 +95,7 @@ impl Subject {
 /// The version that fits the data after `order`, unless its sites get one already.
 pub(super) fn version_for(history: &HistoryReply, order: &RestoreOrder) -> Result<Option<u64>> {
     let is_withdrawn = order.action == RestoreAction::Withdraw;
-    let mut target = newest(history, |info, app| {
-        fits(order, app) && has_worked(info) && (!is_withdrawn || info.number < order.version)
-    })?;
+    let mut target = working_version(history, order)?;
     if target.is_none() && !is_withdrawn {
         target = newest(history, |_, app| fits(order, app))?;
     }
@@ -116,6 +123,17 @@ pub(super) fn version_for(history: &HistoryReply, order: &RestoreOrder) -> Resul
         )
     })?;
     Ok(Some(number))
+}
+
+/// The last version that has worked with the data to which `order` leads.
+pub(super) fn working_version(
+    history: &HistoryReply,
+    order: &RestoreOrder,
+) -> Result<Option<(u64, App)>> {
+    let is_withdrawn = order.action == RestoreAction::Withdraw;
+    newest(history, |info, app| {
+        fits(order, app) && has_worked(info) && (!is_withdrawn || info.number < order.version)
+    })
 }
 
 /// The last working version before `version` of the app of `store`, and that version itself.

@@ -12,7 +12,7 @@ use wattle_contracts::provider::{SqlDialect, SqlError, SqlErrorKind};
 use wattle_contracts::record::{Backend, Migrations, StoreInstance, Version};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::migrations::{Schema, retry_delay};
-use wattle_mesh_core::restores::Restores;
+use wattle_mesh_core::restores::{PointCause, Restores};
 use wattle_node_base::restores;
 use wattle_node_providers::sql::{Databases, Migrator, open_databases};
 
@@ -37,7 +37,8 @@ pub(super) enum JobState {
     /// These databases have the schema. A backend that is opened again may lead to others.
     Applied(Weak<dyn Databases>),
     /// The migrations were refused. That `is_expected` of a withdrawn version, until the next one has started.
-    Failed { why: String, is_fresh: bool, is_expected: bool, retry_at: Instant },
+    /// Its code must not use data that `is_restored`.
+    Failed { why: String, is_fresh: bool, is_expected: bool, is_restored: bool, retry_at: Instant },
 }
 
 impl JobState {
@@ -161,6 +162,7 @@ impl JobTask {
                         why,
                         is_fresh,
                         is_expected,
+                        is_restored: is_expected && self.is_restored(),
                         retry_at: Instant::now() + retry_delay(begun.elapsed()),
                     }
                 }
@@ -255,6 +257,16 @@ impl JobTask {
         let declared = restores::newest_version(mesh, &self.provider.app);
         *declared.migration_files(&self.provider.name) != self.migrations.files
             && self.check_not_withdrawn(&self.instance()).is_err()
+    }
+
+    /// Whether an order has made the last change of the schema. This is known before any report says so.
+    fn is_restored(&self) -> bool {
+        let instance = self.instance();
+        let points = self.host.restore_points.all();
+        let own = points.iter().filter(|point| point.instance == instance);
+        let last =
+            own.filter(|point| point.files != point.files_after).max_by_key(|point| point.id);
+        last.is_some_and(|point| matches!(point.cause, PointCause::Order | PointCause::Partial))
     }
 
     fn restores(&self) -> Restores {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -50,6 +51,8 @@ pub(super) struct Pool {
     operator_permits: Arc<Semaphore>,
     /// The one turn to write. SQLite's own waiters sleep and retry, so under load newcomers would take its lock first.
     writers: Arc<Semaphore>,
+    /// Number of times that the waiting writers were dismissed.
+    dismissals: AtomicU64,
     handoff: Arc<Handoff>,
     /// Signals that the writer with the turn has begun its last step, in which it waits for the disk.
     finishing: Notify,
@@ -66,6 +69,8 @@ pub(super) struct Pool {
 pub(super) struct Access {
     pool: Arc<Pool>,
     _pass: Arc<GatePass>,
+    /// The pool's count of dismissals when the request arrived.
+    dismissals: u64,
 }
 
 /// A connection for one statement or transaction. Dropping it rolls back, which may take a moment.
@@ -123,6 +128,7 @@ impl Pool {
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             operator_permits: Arc::new(Semaphore::new(MAX_OPERATOR_CONNECTIONS)),
             writers: Arc::new(Semaphore::new(1)),
+            dismissals: AtomicU64::new(0),
             handoff: Arc::default(),
             finishing: Notify::new(),
             written: Arc::default(),
@@ -141,10 +147,15 @@ impl Pool {
         self.view.as_ref().is_some_and(|view| view.is_closed())
     }
 
+    /// Refuses the turn to write to all requests that have arrived so far.
+    pub(super) fn dismiss_writers(&self) {
+        self.dismissals.fetch_add(1, Ordering::Release);
+    }
+
     pub(super) fn enter(self: Arc<Self>) -> Result<Access, SqlError> {
         let pass = self.gate.pass();
         let pass = pass.map_err(|why| SqlError::new(SqlErrorKind::Unavailable, why.to_string()))?;
-        Ok(Access { pool: self, _pass: Arc::new(pass) })
+        Ok(Access::new(self, pass))
     }
 
     /// A connection without the turn to write.
@@ -158,7 +169,7 @@ impl Pool {
         let permit = permit.map_err(|_| aborted())?;
 
         let pass = self.gate.enter().await.map_err(|_| self.moving())?;
-        let access = Access { pool: self, _pass: Arc::new(pass) };
+        let access = Access::new(self, pass);
         let connection = access.pool.idle().pop();
         Ok(InUse { connection, _permit: permit, turn: None, access })
     }
@@ -209,6 +220,11 @@ impl Pool {
 }
 
 impl Access {
+    fn new(pool: Arc<Pool>, pass: GatePass) -> Self {
+        let dismissals = pool.dismissals.load(Ordering::Acquire);
+        Self { pool, _pass: Arc::new(pass), dismissals }
+    }
+
     /// A connection without the turn to write.
     pub(super) async fn reader(&self) -> Result<InUse, SqlError> {
         let permit = timeout(WAIT_TIMEOUT, Arc::clone(&self.pool.permits).acquire_owned()).await;
@@ -226,6 +242,11 @@ impl Access {
         let Ok(Ok(turn)) = timeout(BUSY_TIMEOUT, self.writers().acquire_owned()).await else {
             return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
         };
+        if self.dismissals != self.pool.dismissals.load(Ordering::Acquire) {
+            let why = "a migration was undone while this write waited, so it was not executed";
+            return Err(SqlError::new(SqlErrorKind::Busy, why));
+        }
+
         let mut connection = self.reader().await?;
         connection.turn = Some(turn);
         Ok(connection)

@@ -497,3 +497,18 @@ async fn neither_the_temp_schema_nor_a_pragma_reaches_the_next_caller() {
         assert_eq!(number(&*databases, ask).await, 0, "{change}");
     }
 }
+
+#[tokio::test]
+async fn a_dismissed_writer_fails_and_the_next_one_does_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(&folder.path().join("orders"));
+    let held = databases.hold_writers(DEFAULT).await.unwrap();
+    let create = || databases.run(DEFAULT, execute("CREATE TABLE t (x)", &[]));
+    let mut waiting = create();
+    assert!(futures::FutureExt::now_or_never(&mut waiting).is_none());
+
+    databases.dismiss_writers(DEFAULT);
+    drop(held);
+    assert_eq!(waiting.await.unwrap_err().kind, SqlErrorKind::Busy);
+    create().await.unwrap();
+}

@@ -209,6 +209,7 @@ impl Restorable {
     async fn replace(&self, paused: PausedStore<'_>, cause: PointCause) -> Result<RestoreState> {
         let PausedStore { contents, databases: names, writers: held, last, comparison } = paused;
         let Comparison { preview, target, .. } = comparison;
+        let is_ordered = cause == PointCause::Order;
         let is_undo = cause == PointCause::Restore
             && self.points().iter().any(|one| one.id == preview.point && one.cause == cause);
         let cause = RestorePoint::next_cause(
@@ -234,9 +235,16 @@ impl Restorable {
         let kept =
             kept.context("the present data can't be kept for an undo, so nothing was restored")?;
 
+        let outdated = match &contents {
+            Contents::Databases(all) if is_ordered && !reinstates => Some(Arc::clone(all)),
+            _ => None,
+        };
         let uploads = &self.node.uploads;
         let loaded =
             load::load_into(&self.store, contents, Some(&names), uploads, backup, true).await;
+        if let Some(all) = outdated {
+            names.iter().for_each(|name| all.dismiss_writers(name));
+        }
         drop(held);
         if let Err(error) = loaded {
             return Ok(RestoreState::Failed(shortened(&error)));

@@ -42,6 +42,8 @@ fn withdrawal(mesh: &Chain, state: RestoreState) -> Restores {
         site: instance.site.clone(),
         action: RestoreAction::Withdraw,
         version: 2,
+        successors: BTreeSet::new(),
+        reverts_to: None,
         added: [(store.name.clone(), files.clone())].into(),
         store,
         files,
@@ -77,7 +79,7 @@ fn a_restored_site_runs_the_reverted_version_although_that_has_failed_before_or_
 }
 
 #[test]
-fn a_revert_that_has_overtaken_its_order_waits_for_the_restore() {
+fn the_trial_of_a_plain_revert_ends_when_an_order_follows_it() {
     let mut mesh = at_version_2();
     mesh.policy.healthy_after_millis = 10_000;
     mesh.deploy(migrated(1), ALL, 6);
@@ -87,4 +89,41 @@ fn a_revert_that_has_overtaken_its_order_waits_for_the_restore() {
     assert_eq!(mesh.versions(), [1, 2, 2, 1, 1, 1, 1]);
     mesh.restore(&withdrawal(&mesh, RestoreState::Restored), 60);
     assert_eq!(mesh.versions(), [1; 7]);
+}
+
+#[test]
+fn a_revert_waits_for_its_order_however_late_that_arrives() {
+    let mut mesh = at_version_2();
+    let waiting = withdrawal(&mesh, RestoreState::NoPoint);
+    mesh.nodes[0].rollouts.as_mut().unwrap().handle_restores(waiting.clone());
+    mesh.deploy(migrated(1), ALL, 600);
+    assert_eq!(mesh.versions()[1..], [2; 6]);
+
+    mesh.restore(&waiting, 60);
+    assert_eq!(mesh.versions(), [1, 2, 2, 1, 1, 1, 1]);
+    let north = mesh.nodes[1].rollouts.as_ref().unwrap();
+    assert_eq!(north.version_after_restore(&migrated(1).name), Some(&migrated(1)));
+    mesh.restore(&withdrawal(&mesh, RestoreState::Restored), 60);
+    assert_eq!(mesh.versions(), [1; 7]);
+}
+
+#[test]
+fn a_restored_site_does_not_start_the_withdrawn_version_in_place_of_one_that_fails() {
+    let mut mesh = at_version_2();
+    mesh.restore(&withdrawal(&mesh, RestoreState::NoPoint), 0);
+    mesh.deploy(migrated(1), ALL, 30);
+    for till in [1, 2] {
+        mesh.nodes[till].refuses.insert(1);
+        mesh.start(till);
+    }
+    mesh.restore(&withdrawal(&mesh, RestoreState::Restored), 60);
+    assert_eq!(mesh.versions()[1..3], [0, 0]);
+    assert!(
+        matches!(mesh.state("north"), SiteUpdate::Obstructed(why) if why.starts_with("after the restore"))
+    );
+
+    // The second till does not wait for the first.
+    mesh.nodes[2].refuses.clear();
+    mesh.run(60);
+    assert_eq!(mesh.versions()[1..3], [0, 1]);
 }

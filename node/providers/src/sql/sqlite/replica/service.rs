@@ -152,6 +152,10 @@ impl Databases for LeaderDatabases {
         })
     }
 
+    fn dismiss_writers(&self, database: &str) {
+        self.local.dismiss_writers(database);
+    }
+
     fn names(&self) -> Option<Vec<String>> {
         self.local.names()
     }

@@ -10,11 +10,11 @@ use wattle_contracts::record::{
     RestoreOrder, RestoreReport, RestoreReports, RestoreState, StoreInstance,
 };
 use wattle_mesh_core::restores::{
-    PointCause, Readiness, RestoreGroup, Restores, fits, may_discard,
+    PointCause, Readiness, RestoreGroup, Restores, Startability, fits, may_discard,
 };
 use wattle_mesh_core::rollout::site_label;
 use wattle_mesh_net::Mesh;
-use wattle_node_base::restores::{self, newest_version};
+use wattle_node_base::restores::{self, StartCheck, newest_version};
 
 use super::{ALL_PARTS, Comparison, Restorable, databases_of};
 use crate::data_access::DataAccess;
@@ -60,8 +60,22 @@ impl<'a> Attempt<'a> {
         })
     }
 
+    /// Whether the version that follows the restore can start.
+    pub(super) async fn startability(&self, starts: &dyn StartCheck) -> Startability {
+        let mut all = Vec::new();
+        for (instance, order) in &self.local {
+            all.push(starts.check(self.mesh, instance, order).await);
+        }
+        Startability::of_all(all)
+    }
+
     /// Finds the state of each store, and restores them if all are ready and it `may_pause`.
-    pub(super) async fn run(&mut self, restores: &Restores, may_pause: bool) -> Result<()> {
+    pub(super) async fn run(
+        &mut self,
+        restores: &Restores,
+        starts: &dyn StartCheck,
+        may_pause: bool,
+    ) -> Result<()> {
         let begun = Instant::now();
         let mut stores = Vec::new();
         let mut comparisons = Vec::new();
@@ -79,10 +93,14 @@ impl<'a> Attempt<'a> {
             stores.push(store);
         }
         // A store that is done may have another order, so that case ends the attempt too.
-        if !may_pause
-            || comparisons.len() < stores.len()
-            || self.others(restores) < Readiness::Ready
-        {
+        if !may_pause || comparisons.len() < stores.len() {
+            return Ok(());
+        }
+        if let Some(state) = self.startability(starts).await.obstacle() {
+            self.states.values_mut().for_each(|one| one.clone_from(&state));
+            return Ok(());
+        }
+        if self.others(restores) < Readiness::Ready {
             return Ok(());
         }
 

@@ -1,6 +1,7 @@
 //! Carries out the orders for the stores that this node serves, and reports on them. [`wattle_mesh_core::restores`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
@@ -13,7 +14,7 @@ use wattle_contracts::record::{
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::restores::{Readiness, RestoreGroup, RestorePoint, Restores};
 use wattle_mesh_net::Mesh;
-use wattle_node_base::restores::{self, newest_version};
+use wattle_node_base::restores::{self, StartCheck, newest_version};
 
 use super::attempt::Attempt;
 use super::shortened;
@@ -52,6 +53,7 @@ struct Progress {
 struct Executor<'a> {
     node: &'a DataAccess,
     mesh: &'a Mesh,
+    starts: &'a dyn StartCheck,
     progress: BTreeMap<Task, Progress>,
     /// The migrations of the served stores that have withdrawn any, each with the count of replacements at that time.
     applied: BTreeMap<StoreInstance, (u64, BTreeMap<String, String>)>,
@@ -59,11 +61,17 @@ struct Executor<'a> {
 
 impl DataAccess {
     /// Carries out orders and tends the restore points until `stop`.
-    pub fn follow_restores(self, mesh: Mesh, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    pub fn follow_restores(
+        self,
+        mesh: Mesh,
+        starts: Arc<dyn StartCheck>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let executor = Executor {
                 node: &self,
                 mesh: &mesh,
+                starts: &*starts,
                 progress: BTreeMap::new(),
                 applied: BTreeMap::new(),
             };
@@ -144,11 +152,15 @@ impl Executor<'_> {
         // The revert of a site follows its order at once. Without it, an attempt only finds out if there is nothing to do.
         let is_early = !is_reverted && !group.is_shared;
         let mut progress = earlier.remove(&task).unwrap_or_else(|| Progress::new(is_early));
+        // This is much cheaper than an attempt, which reads the whole store.
+        if progress.awaits_version() {
+            progress.note_obstacle(attempt.startability(self.starts).await.obstacle());
+        }
         if progress.is_due(attempt.others(restores)) {
             // No version is held back for a shared store, so the command reverts the app during its first pause.
             let may_pause = is_reverted || (group.is_shared && !progress.has_paused);
             let started = Instant::now();
-            let outcome = attempt.run(restores, may_pause).await;
+            let outcome = attempt.run(restores, self.starts, may_pause).await;
             progress.note(attempt, outcome.err(), started);
             progress.states.retain(|_, state| !is_early || state.is_done());
         }
@@ -299,6 +311,21 @@ impl Progress {
         self.next.is_some_and(|next| next <= Instant::now() || (has_advanced && is_ready))
     }
 
+    /// Whether the stores wait only until the next version can start.
+    fn awaits_version(&self) -> bool {
+        let mut states = self.states.values();
+        states.any(|state| matches!(state, RestoreState::Preparing | RestoreState::Unstartable(_)))
+    }
+
+    /// Adopts the `obstacle` to that version, or makes an attempt due if there is none.
+    fn note_obstacle(&mut self, obstacle: Option<RestoreState>) {
+        self.next = obstacle.is_none().then(Instant::now);
+        // Its records and files may still be on their way.
+        let reported = obstacle.filter(|_| self.begun.elapsed() >= PATIENCE);
+        let state = reported.unwrap_or(RestoreState::Preparing);
+        self.states.values_mut().for_each(|one| one.clone_from(&state));
+    }
+
     /// Adopts the outcome of an `attempt`, and plans the next.
     fn note(&mut self, attempt: Attempt<'_>, error: Option<anyhow::Error>, started: Instant) {
         self.states = attempt.states;
@@ -322,5 +349,8 @@ impl Progress {
             }
         }
         self.states.retain(|_, state| age >= PATIENCE || *state != RestoreState::NoPoint);
+        if self.awaits_version() {
+            self.note_obstacle(self.states.values().next().cloned());
+        }
     }
 }

@@ -188,7 +188,8 @@ impl RestorePoints {
         }
     }
 
-    pub(super) fn all(&self) -> Vec<RestorePoint> {
+    /// The points of all stores on this node.
+    pub fn all(&self) -> Vec<RestorePoint> {
         self.all.borrow().clone()
     }
 
