@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::{CellName, ComponentId, Digest, InviteKey, Labels, SiteName};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{SiteInvitation, SiteLine};
+use wattle_contracts::record::{RebuildSource, SiteInvitation, SiteLine};
 use wattle_contracts::trust::{
     AuthoritySigner as _, Invitation, InvitationBody, Invited, Token, UnixMillis,
 };
@@ -32,7 +32,7 @@ use super::sites::Sites;
 use crate::NodeArgs;
 use crate::invite::{InvitationArgs, bound_label};
 use crate::output::{notes, rfc3339};
-use crate::site::{NamedSite, quoted};
+use crate::site::{NamedSite, fetch_machines, quoted};
 use crate::units::lifetime;
 use crate::user_keys::usual_mesh_key;
 
@@ -76,6 +76,9 @@ pub(crate) struct NewSite {
     /// The mesh's private key. Default: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", requires = "site")]
     key: Option<PathBuf>,
+    /// Whether `wattle site rebuild` has just ordered the stores to continue from this stick.
+    #[arg(skip)]
+    is_rebuild: bool,
 }
 
 /// A declared site whose invitation is not on the stick yet. Until it is, an earlier one works there with its code.
@@ -118,6 +121,7 @@ impl NewSite {
             papers: invitation.papers,
             programs: programs.into(),
             key: Some(invitation.key.clone()),
+            is_rebuild: true,
             ..Self::default()
         }
     }
@@ -159,6 +163,20 @@ impl NewSite {
              its name: --new-site {}",
             quoted(&name)
         );
+
+        if !self.is_rebuild
+            && !self.dial
+            && listed.is_some_and(|site| !site.offline && site.members.is_empty())
+        {
+            let order = fetch_machines(client, cell).await?.rebuild;
+            let mut stores = order.iter().flat_map(|order| order.stores.values());
+            ensure!(
+                !stores.any(|store| matches!(store.source, RebuildSource::Replica { .. })),
+                "{name} is being rebuilt over a line, so this stick would lack its data; instead, run: wattle site \
+                 rebuild {} --stick STICK",
+                quoted(&name)
+            );
+        }
 
         let declarations = Declarations::fetch(client).await?;
         let mut site = declarations.of(cell);

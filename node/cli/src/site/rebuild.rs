@@ -83,7 +83,7 @@ impl Rebuild {
             survey.stores.iter().filter(|it| is_lost(&survey, it)).collect();
         let plan = plan(&survey, !lost.is_empty())?;
         let is_by_stick = site.offline || self.stick.is_some();
-        let (order, effects) = order(&roster, &survey, &plan, &lost)?;
+        let (order, effects) = order(&roster, &survey, &plan, &lost, is_by_stick)?;
         let wanted = self.wanted_machines(&survey, &plan, &order);
 
         // These come first, so that an unusable stick or a refused invitation revokes nothing.
@@ -280,6 +280,7 @@ fn order(
     survey: &Survey,
     plan: &RebuildPlan,
     lost: &[&SiteStore],
+    is_by_stick: bool,
 ) -> Result<(SiteRebuild, Vec<String>)> {
     let machines = lost_machines(survey, plan);
     let mut order = facts(survey, !lost.is_empty()).order(plan, timestamp::now(), machines);
@@ -292,7 +293,13 @@ fn order(
         let after = Epoch(epochs.chain(recorded).max().unwrap_or_default());
 
         check_searched(roster, survey, store, after)?;
-        let (source, effect) = source(survey, store);
+        let (source, effect) = source(survey, store, is_by_stick);
+        ensure!(
+            !(is_by_stick && matches!(source, RebuildSource::Replica { .. })),
+            "the only copy of {} was set aside, and a stick can't carry it, so nothing was changed: run the command \
+             without --stick, and let a new machine join over a line, such as at the office",
+            store.declared.instance
+        );
         effects.push(format!("{} {effect}.", store.declared.instance));
         order.stores.insert(store.declared.instance.store.clone(), StoreRebuild { source, after });
     }
@@ -367,18 +374,17 @@ fn check_searched(
 }
 
 /// The data with which `store` continues, and the words for that.
-fn source(survey: &Survey, store: &SiteStore) -> (RebuildSource, String) {
+fn source(survey: &Survey, store: &SiteStore, is_by_stick: bool) -> (RebuildSource, String) {
     let names = survey.nodes.names();
-    let is_offline = survey.site.offline;
     let kept = store.declared.replication.iter().flat_map(|set| &set.kept);
-    let kept = kept.filter(|_| !is_offline).max_by_key(|copy| copy.log);
+    let kept = kept.filter(|_| !survey.site.offline).max_by_key(|copy| copy.log);
 
     match (&store.copy, kept) {
         (Some((_, copy)), _) if copy.is_carried() && copy.size.entries == 0 => {
             (RebuildSource::Empty, "starts EMPTY, as it was in its last bundle".into())
         }
         (Some((node, copy)), _) => {
-            let source = if copy.is_replica && !is_offline {
+            let source = if copy.is_replica && !is_by_stick {
                 RebuildSource::Replica { node: *node, kept_as: None }
             } else {
                 RebuildSource::Backup

@@ -12,6 +12,7 @@ use wattle_tests::{TestMesh, paths};
 
 use super::{bundle, node_of};
 use crate::background::Machine;
+use crate::followers::{CHAIN, CREATE, SHOP, sell, until_ok};
 
 const APP: &str = r#"app = "vault"
 
@@ -108,4 +109,57 @@ async fn one_command_sets_up_each_machine_of_a_site_which_then_syncs_by_itself()
     fs::rename(&mounted, &stick).unwrap();
     let taken: Value = bundle(&office, "sync", &stick, &["--json"]).await.json();
     assert_eq!(taken["taken"][0]["arrival"], "new");
+}
+
+#[tokio::test]
+async fn a_stick_rebuilds_a_connected_site_from_its_tiebreaker() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let mut till = mesh.node("till").label("cell", "ship").label("role", "till").start().await;
+    let manifest = CHAIN.replace(
+        "history = { on = { cell = \"hq\" } }",
+        "replicas = 2\ntiebreaker = { cell = \"hq\" }",
+    );
+    office.apply(&ManifestText::new(manifest).write(&mesh, "app.toml").await).await.ok();
+    until_ok(&till, &["sql", SHOP, CREATE]).await;
+    sell(&till, 7, 10).await;
+    eventually("the tiebreaker has the sale", PATIENCE, async || {
+        let rows: Vec<Value> = office.verb(["store", "ls", "--json"]).await.json();
+        let is_current = |row: &Value| row["role"] == "tiebreaker" && row["lag"] == 0;
+        holds(rows.iter().any(is_current), rows)
+    })
+    .await;
+    till.stop(PATIENCE).await;
+
+    // The operator first counts on a line.
+    let key = mesh.key().to_str().unwrap();
+    let rebuild = ["site", "rebuild", "ship", "--yes", "--json", "--key", key];
+    until_ok(&office, &rebuild).await;
+    let stick = mesh.folder().join("stick");
+    fs::create_dir(&stick).unwrap();
+    let program = mesh.write("wrapper", wrapper());
+    let program = program.to_str().unwrap();
+    let flags = ["--new-site", "ship", "--key", key, "--program", program];
+    let refusal = bundle(&office, "pack", &stick, &flags).await.refused();
+    assert!(refusal.contains("wattle site rebuild ship --stick"), "{refusal}");
+
+    let flags = ["--stick", stick.to_str().unwrap(), "--program", program];
+    let rebuilt: Value = office.verb([&rebuild[..], &flags].concat()).await.json();
+    let code = rebuilt["stick"]["new_site"]["code"].as_str().unwrap();
+    let spare = Machine::new(mesh.folder(), "spare");
+    let said = setup(&mesh, &spare, &stick, &["--code", code]).await.ok();
+    assert!(said.contains("restored chain/shop"), "{said}");
+    assert_eq!(spare.wattle(&["sql", SHOP, "--csv", "SELECT id FROM sales"]).await.ok(), "id\n7\n");
+
+    // The old tiebreaker is no reason for a take-over.
+    spare.wattle(&["bundle", "sync", stick.to_str().unwrap()]).await.ok();
+    bundle(&office, "sync", &stick, &[]).await.ok();
+    eventually("the office knows the new replica", PATIENCE, async || {
+        let listed = office.verb(["store", "ls"]).await;
+        holds(
+            listed.stdout.contains("across an air gap") && !listed.stderr.contains("take-over"),
+            listed,
+        )
+    })
+    .await;
 }

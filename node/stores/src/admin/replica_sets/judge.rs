@@ -38,7 +38,10 @@ impl Judge<'_> {
                 status.commit,
             )
         });
-        let listed = best.map_or(&[][..], |(_, status)| &status.members);
+        // The tiebreaker of a site that a stick has rebuilt knows only the old machines.
+        let informed =
+            best.filter(|(node, status)| current(status) || !self.group.beyond_gap.contains(node));
+        let listed = informed.map_or(&[][..], |(_, status)| &status.members);
         let mut nodes: BTreeSet<NodeId> = listed.iter().map(|one| one.member.node).collect();
         nodes.extend(all().map(|(node, _)| node));
         let silent = self.group.announcers().filter(|node| !reports.contains_key(&node.id));
@@ -133,11 +136,13 @@ impl Judge<'_> {
     pub(super) fn is_offline(&self, set: &ReplicaSet) -> bool {
         let is_sound_tiebreaker =
             |one: &ReplicaInfo| one.role == ReplicaRole::Tiebreaker && one.problem.is_none();
+        let is_left_behind = |one: &ReplicaInfo| {
+            one.role == ReplicaRole::Fenced && self.group.beyond_gap.contains(&one.node)
+        };
         set.members.iter().any(|one| self.is_on_offline_node(one))
-            && set
-                .members
-                .iter()
-                .all(|one| self.is_on_offline_node(one) || is_sound_tiebreaker(one))
+            && set.members.iter().all(|one| {
+                self.is_on_offline_node(one) || is_sound_tiebreaker(one) || is_left_behind(one)
+            })
     }
 
     /// The reason why a store that has replicas does not serve or needs attention.
