@@ -134,12 +134,9 @@ impl DataAccess {
             CopyData::Carried(current) => return Ok(Some((*current, None))),
             CopyData::Replica(replica) => replica,
             CopyData::Past(past) => {
-                let access = self.clone();
                 let contract = past.contract().to_owned();
                 let restored = self.followers.restore_past(&past).await?;
-                let lines = lines_of(move |out| async move {
-                    access.send_past(&past, &restored, out).await.map(Some)
-                });
+                let lines = self.records_of_restored(restored, past.time);
                 return self.spool(lines, copy.description, contract, None).await.map(Some);
             }
         };

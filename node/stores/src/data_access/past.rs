@@ -1,8 +1,8 @@
 //! An operator's reads of an earlier state of a store, which is restored from its history for each of them.
 
 use anyhow::Result;
-use futures::{TryStreamExt as _, future};
-use tokio::sync::mpsc::Sender;
+use futures::TryStreamExt as _;
+use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::task::spawn_blocking;
 use wattle_contracts::record::ProviderKind;
 use wattle_contracts::store_identity::{Epoch, StoreId};
@@ -11,7 +11,8 @@ use wattle_node_local::timestamp;
 use wattle_node_providers::sql;
 
 use super::DataAccess;
-use super::store_backup::format::{DataOrigin, Head, Record, Section, VERSION, Writer};
+use super::store_backup::format::{DataOrigin, Head, Record, VERSION, Writer};
+use super::store_backup::{dump, lines_of};
 use crate::followers::{Past, Restored};
 use crate::replicas::DataPlace;
 
@@ -42,43 +43,38 @@ impl DataAccess {
         let mut writer = Writer::new(out.clone());
         writer.head(&head).await?;
         writer.flush().await?;
-        self.send_past(past, &restored, out).await
+        self.send_restored(&restored, past.time, out).await
     }
 
-    /// The same without the head, for a state that is `restored` already.
-    pub(super) async fn send_past(
+    /// The lines of the backup of `restored` without its head, and without the keys that had expired at `time`.
+    pub(crate) fn records_of_restored(&self, restored: Restored, time: u64) -> Receiver<DataLine> {
+        let access = self.clone();
+        lines_of(
+            move |out| async move { access.send_restored(&restored, time, out).await.map(Some) },
+        )
+    }
+
+    async fn send_restored(
         &self,
-        past: &Past,
         restored: &Restored,
+        time: u64,
         out: Sender<DataLine>,
     ) -> Result<DataLine> {
         let out = Writer::new(out);
         let count = if let Some(snapshot) = restored.snapshot()? {
-            send_snapshot(snapshot, out).await?
-        } else if ProviderKind::embedded(past.contract()).is_some_and(|kind| kind.is_sql()) {
+            dump::records(snapshot, out).await?
+        } else if ProviderKind::embedded(&restored.contract).is_some_and(|kind| kind.is_sql()) {
             send_databases(restored, out).await?
         } else {
             // Keys that have expired since were still there.
             let place = DataPlace {
-                tables: restored.place.tables.reading_at(past.time),
+                tables: restored.place.tables.reading_at(time),
                 folder: restored.place.folder.clone(),
             };
-            self.dump_replica(&past.instance().store, past.contract(), place, out).await?
+            self.dump_replica(&restored.store, &restored.contract, place, out).await?
         };
         Ok(DataLine::Entries(count))
     }
-}
-
-async fn send_snapshot(snapshot: Section, mut out: Writer) -> Result<u64> {
-    let mut data = snapshot.clone().data();
-    while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
-        out.write(&part).await?;
-    }
-    out.flush().await?;
-
-    let count =
-        |count, (record, _)| future::ok(count + u64::from(!matches!(record, Record::Container(_))));
-    snapshot.records().try_fold(0u64, count).await
 }
 
 /// Unlike a store's databases, these don't change, so they need no copy.

@@ -3,7 +3,7 @@
 //! A backup is streamed. For a restore, the node first receives the whole file in parts, and verifies it.
 
 pub(super) mod atomic;
-mod dump;
+pub(super) mod dump;
 pub(super) mod format;
 mod import;
 mod load;

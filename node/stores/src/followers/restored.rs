@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
+use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::following::{Content, Point, Progress, Run, RunId, Segment, SegmentName};
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_providers::error::BackendError;
@@ -26,6 +27,8 @@ const NOT_APPLIED: &str = "its changes can't be applied";
 
 /// The data of a store at one point of a run. Dropping it deletes the files.
 pub(crate) struct Restored {
+    pub(crate) store: ComponentId,
+    pub(crate) contract: String,
     pub(crate) place: DataPlace,
     pub(super) machine: Arc<dyn Machine>,
     pub(super) run: RunId,
@@ -56,6 +59,8 @@ impl Followers {
             run.is_snapshot().then(|| tempfile::tempfile_in(scratch.path())).transpose()?;
 
         let mut restored = Restored {
+            store: id.instance.store.clone(),
+            contract: id.contract.clone(),
             place,
             machine,
             run: run.id,

@@ -18,7 +18,6 @@ use super::snapshots::{Snapshot, snapshot_tag};
 use super::{FollowerHost, Restored};
 use crate::data_access::{Section, read_records};
 use crate::office_copies::{Draft, Records};
-use crate::replicas::DataPlace;
 
 /// A section that does not continue the follower's data.
 #[derive(Debug, thiserror::Error)]
@@ -149,12 +148,7 @@ impl Taker {
         mut draft: Draft,
     ) -> Result<(Records, u64)> {
         let restored = Box::pin(self.restore(point)).await?;
-        let place = DataPlace {
-            tables: restored.place.tables.reading_at(time),
-            folder: restored.place.folder.clone(),
-        };
-        let Identity { instance, contract, .. } = &self.follower.id;
-        let lines = self.host.data.records_of_replica(&instance.store, contract, place);
+        let lines = self.host.data.records_of_restored(restored, time);
 
         let write = move || {
             let entries = read_records(lines, |bytes| draft.write(bytes))?;

@@ -37,7 +37,8 @@ pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, out: Writer) ->
     }
 }
 
-async fn records(all: Section, mut out: Writer) -> Result<u64> {
+/// Writes the records of an earlier backup, and counts them as [`dump`] does.
+pub(in crate::data_access) async fn records(all: Section, mut out: Writer) -> Result<u64> {
     let mut all = all.records();
     let mut count = 0;
     while let Some((record, bytes)) = all.try_next().await? {
