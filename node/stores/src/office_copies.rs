@@ -189,6 +189,8 @@ impl OfficeCopies {
         draft.copy(current.records.clone())?;
         draft.finish()?.commit(&about, None)?;
 
+        // Nothing continues it any more.
+        _ = fs::remove_dir_all(self.archive(name));
         fs::rename(self.folder(name), folder)?;
         File::open(self.0.join(name.app.as_str()))?.sync_all()?;
         Ok(about.instance.store)

@@ -398,7 +398,8 @@ impl Row {
                 .map_or("a replica that is joining or leaving".into(), |one| one.text.clone()),
             (StoreState::Fenced, _) if let Some(copy) = &self.kept => origin(copy),
             (StoreState::Fenced, _) => {
-                "set aside by a take-over; may have writes that the store lacks".into()
+                "set aside by a take-over or a deletion; may have writes that the store lacks"
+                    .into()
             }
             (StoreState::Home, true) => "".into(),
             (StoreState::Home, false) => "its home can't be reached".into(),

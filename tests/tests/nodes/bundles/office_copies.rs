@@ -59,7 +59,7 @@ fn lose_archives(gap: &Gap) {
 }
 
 async fn units(gap: &Gap) -> u64 {
-    let query = ["sql", STOCK, "--site", "ship", "--csv", "SELECT sum(units) FROM goods"];
+    let query = ["sql", STOCK, "--site", "cell=ship", "--csv", "SELECT sum(units) FROM goods"];
     gap.office.verb(query).await.ok().lines().last().unwrap().parse().unwrap()
 }
 
@@ -76,7 +76,7 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
     let gap = Gap::new().await;
     let Gap { office, ship, mesh, stick } = &gap;
     let manifest = format!("{CHAIN}{STORES}").replace("role = \"till\"", "cell = \"ship\"");
-    office.apply(&ManifestText::new(manifest).write(mesh, "app.toml").await).await.ok();
+    office.apply(&ManifestText::new(manifest.clone()).write(mesh, "app.toml").await).await.ok();
     bundle(office, "pack", stick, &[]).await.ok();
     bundle(ship, "sync", stick, &[]).await.ok();
     until_ok(ship, &["sql", STOCK, FILL]).await;
@@ -159,4 +159,16 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
     assert_eq!(units(&gap).await, 1_400);
     assert!(size_of_shop(&gap).await > 600_000);
     assert!(!office.verb(["store", "history", SHOP]).await.ok().contains("GAP"));
+
+    // One bundle of the renamed site brings a deletion, and the next store of that name.
+    office.verb(["site", "rename", "ship", "Aurora", "--yes"]).await.ok();
+    gap.trip().await;
+    let without = manifest.replace("provider.stock", "provider.other");
+    ship.apply(&ManifestText::new(without).write(mesh, "app.toml").await).await.ok();
+    until_ok(ship, &["store", "rm", STOCK, "--yes"]).await;
+    ship.apply(&ManifestText::new(manifest).write(mesh, "app.toml").await).await.ok();
+    until_ok(ship, &["sql", STOCK, "CREATE TABLE goods AS SELECT 5 AS units"]).await;
+    gap.trip().await;
+    assert_eq!(units(&gap).await, 5);
+    assert!(office.verb(["store", "ls", "--site", "Aurora"]).await.ok().contains("stock-fenced-1"));
 }

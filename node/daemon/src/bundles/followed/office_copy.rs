@@ -3,10 +3,12 @@
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, ComponentId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::Epoch;
@@ -17,11 +19,13 @@ use wattle_node_stores::data_access::{DataAccess, DataOrigin};
 use wattle_node_stores::followers::{MissingBase, Taker};
 use wattle_node_stores::office_copies::{About, Generation, OfficeCopies, Records};
 
-use super::take::{Rest, Snapshot, take_segments};
+use super::take::{INCOMPLETE, Rest, Snapshot, take_segments};
 use super::{Carrier, Preface, Reached};
 use crate::bundles::cargo::{Frames, Taken, Turn};
 
-const INCOMPLETE: &str = "the copy is incomplete";
+/// Maximum wait for the copy of a deleted store to be set aside, and the interval of the checks.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The renewal of one copy. Its methods block.
 struct Renewal {
@@ -75,6 +79,8 @@ impl Carrier {
             Ok(renewal) => renewal,
             Err(why) => return Ok(not_kept(instance, why)),
         };
+        self.await_deletion(instance).await?;
+
         let _turn = self.taking.lock().await;
         let name = renewal.name.clone();
         let archive = self.data.copies.archive(&name);
@@ -118,11 +124,22 @@ impl Carrier {
             Ok(renewal) => renewal,
             Err(why) => return Ok(not_kept(instance, why).warnings),
         };
+        self.await_deletion(instance).await?;
         remove_archive(&self.data.copies.archive(&renewal.name)).await?;
 
         let taker = taker.clone();
         let renew = move || renewal.take(&taker, Rest::Reached(reached, preface));
         Ok(spawn_blocking(renew).await?.context("the office's copy was not renewed")?.warnings)
+    }
+
+    /// Waits while the copy of a deleted `instance` is being set aside. One bundle may bring the deletion and the next store.
+    async fn await_deletion(&self, instance: &StoreInstance) -> Result<()> {
+        let until = Instant::now() + DELETION_TIMEOUT;
+        while self.data.state.hold(instance) == Some(StoreHold::Deleted) {
+            ensure!(Instant::now() < until, "{}", StoreHold::Deleted);
+            sleep(CHECK_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Fails if no copy is wanted, as when the site had an earlier version of the app.
@@ -204,7 +221,7 @@ impl Renewal {
             base.verify()?;
         }
 
-        let (records, entries) = built?.context(INCOMPLETE)?;
+        let (records, entries) = built?;
         Ok(Some(Arrival { records, entries, taken_ms, point: None, preface, base }))
     }
 

@@ -14,6 +14,8 @@ use super::{Carrier, Preface, Reached, Step};
 use crate::bundles::cargo::{Frames, Taken, Turn};
 use crate::bundles::store_frames::receive;
 
+pub(super) const INCOMPLETE: &str = "the copy is incomplete";
+
 /// The part of a section that follows its segments.
 pub(super) enum Rest {
     Nothing,
@@ -83,13 +85,12 @@ pub(super) async fn take_segments(taker: &mut Taker, mut frames: Frames) -> Resu
 }
 
 impl Snapshot {
-    /// Builds its records from those of its `base`, and counts their entries. `None` if a size limit has cut the section.
-    /// Blocks.
+    /// Builds its records from those of its `base`, and counts their entries. Blocks.
     pub(super) fn build(
         mut self,
         base: Option<&Section>,
         mut draft: Draft,
-    ) -> Result<Option<(Records, u64)>> {
+    ) -> Result<(Records, u64)> {
         while let Some((step, bytes)) = Handle::current().block_on(receive(&mut self.frames))? {
             match step {
                 Step::Keep { start, length } => {
@@ -102,14 +103,14 @@ impl Snapshot {
                         records.id == id,
                         "the copy differs from its checksum, and was not kept"
                     );
-                    return Ok(Some((records, entries)));
+                    return Ok((records, entries));
                 }
                 Step::Begin { .. } | Step::Segment { .. } | Step::Reached(_) => {
                     bail!("the copy has two beginnings")
                 }
             }
         }
-        Ok(None)
+        bail!(INCOMPLETE)
     }
 
     /// Adds it to a history. Returns whether it was new.
@@ -123,9 +124,24 @@ impl Snapshot {
         };
 
         let (draft, _scratch) = taker.draft()?;
-        match spawn_blocking(move || self.build(base.as_ref(), draft)).await?? {
-            Some((records, _)) => taker.take_snapshot(records, incarnation, taken_ms).await,
-            None => Ok(false),
-        }
+        let (records, _) = spawn_blocking(move || self.build(base.as_ref(), draft)).await??;
+        taker.take_snapshot(records, incarnation, taken_ms).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt as _, stream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_snapshot_without_an_end_is_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let draft = Draft::new(folder.path()).unwrap();
+        let snapshot = Snapshot { taken_ms: 0, base: None, frames: stream::empty().boxed() };
+
+        let built = spawn_blocking(move || snapshot.build(None, draft).map(drop)).await.unwrap();
+        assert_eq!(built.unwrap_err().to_string(), INCOMPLETE);
     }
 }
