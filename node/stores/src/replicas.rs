@@ -4,13 +4,13 @@
 mod as_copy;
 mod choices;
 mod feed;
-mod former;
 mod gaps;
 mod group;
 mod histories;
 mod holdings;
 mod inbound;
 mod journal;
+mod journal_copy;
 mod locate;
 mod mend;
 mod pieces;

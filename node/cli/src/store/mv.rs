@@ -11,14 +11,13 @@ use wattle_node_api::{
 };
 use wattle_node_local::data_dir;
 
-use super::history::keepers;
+use super::find_node;
 use super::progress::Progress;
 use super::sites::{await_home, check_in_site};
-use super::{find_node, is_there};
 use crate::NodeArgs;
 use crate::output::{notes, print, print_json, shown};
 use crate::questions::Asker;
-use crate::site::{SiteArgs, declared_app};
+use crate::site::SiteArgs;
 
 #[derive(Args)]
 pub(crate) struct Mv {
@@ -45,7 +44,6 @@ impl Mv {
         let (plan, drafts): (MovePlan, _) = client.draft(&path, &PlanMove { to }).await?;
         if !self.node.json {
             eprint!("{}", notes(&plan.notes));
-            self.note_absent_keepers(&nodes).await?;
         }
         // The record goes to the current home, which publishes it once the data has moved.
         let record =
@@ -93,21 +91,6 @@ impl Mv {
 }
 
 impl Mv {
-    /// A new replica's journal lacks the earlier changes, and that of the old one is kept only briefly.
-    async fn note_absent_keepers(&self, nodes: &NodesReply) -> Result<()> {
-        let app = declared_app(&self.node.client()?, &self.store).await?;
-        let spec = app.as_ref().and_then(|app| app.providers.get(&self.store.name));
-        if spec.is_some_and(|spec| spec.history().is_some())
-            && !keepers(spec, nodes).into_iter().any(|node| is_there(nodes, node))
-        {
-            eprintln!(
-                "note: no keeper of the store's history is in contact. If this move replaces its only replica, \
-                 the history may get a gap from the last change that has reached them"
-            );
-        }
-        Ok(())
-    }
-
     /// Signs the record of the app with nothing changed but the home of the store.
     fn sign(&self, mut draft: Draft, plan: &MovePlan, to: NodeId) -> Result<Base64Wire> {
         let key = self.node.operator_key().context("there is no operator's key to sign with")?;

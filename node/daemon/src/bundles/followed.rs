@@ -95,8 +95,8 @@ struct Packing {
     preface: Preface,
     /// Whether the section renews the office's copy.
     renews_copy: bool,
-    /// Whether no answer would tell this end that the follower has lost its place.
-    is_one_way: bool,
+    /// Whether all data follows the changes of the log.
+    repeats_base: bool,
 }
 
 /// A frame, for those who must read a bundle.
@@ -129,8 +129,21 @@ impl Carrier {
         turn: &Turn,
         purpose: Purpose,
         instance: StoreInstance,
-        place: Place,
+        mut place: Place,
     ) -> Result<Frames> {
+        // Without answers, this end would not learn that the follower has lost its place.
+        let mut repeats_base = false;
+        if turn.known.one_way.is_some() {
+            match (purpose, &mut place) {
+                (Purpose::OfficeCopy, Place::Log { progress, .. }) => *progress = None,
+                // That snapshot never expires, and is part of a node's backup.
+                (Purpose::OfficeCopy, Place::Snapshot(_)) => {}
+                // A follower that still has its place continues there, without a gap.
+                (_, Place::Log { .. }) => repeats_base = true,
+                (_, Place::Snapshot(base)) => *base = None,
+            }
+        }
+
         let route = &turn.route;
         let follower = match purpose {
             Purpose::OfficeCopy => name_of(&instance),
@@ -147,7 +160,7 @@ impl Carrier {
             note: Digest::of(follower.as_bytes()).hex(),
             preface,
             renews_copy: self.renewer_of_copy(turn, &instance) == Some(purpose),
-            is_one_way: turn.known.one_way.is_some(),
+            repeats_base,
             instance,
         };
 

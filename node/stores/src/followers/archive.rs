@@ -166,7 +166,7 @@ impl Archive {
     /// The segment that another follower wants, if this archive has it.
     pub(super) async fn next(&mut self, want: &Want) -> Result<Option<Segment>> {
         let place = match want {
-            Want::Nothing | Want::Former(_) => return Ok(None),
+            Want::Nothing => return Ok(None),
             Want::Base => {
                 let run = self.catalog.newest_whole().filter(|_| self.head.is_some());
                 let Some(first) = run.and_then(|run| run.base.first().copied()) else {

@@ -78,6 +78,11 @@ impl FollowerHost {
             && (purpose != Purpose::OfficeCopy || replicas.feeds_office(instance))
     }
 
+    /// The states at which the last `count` bases of `instance` were begun on any of its replicas, the oldest first.
+    pub async fn last_bases(&self, instance: &StoreInstance, count: usize) -> Result<Vec<Point>> {
+        Box::pin(self.data.providers.replicas().last_marks(instance, count)).await
+    }
+
     /// Begins to read the changes of `instance` after `place`, or all its data.
     pub fn packer(self: &Arc<Self>, instance: &StoreInstance, place: Option<Progress>) -> Packer {
         Packer {

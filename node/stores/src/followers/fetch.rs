@@ -1,6 +1,5 @@
 //! The task of one follower: it fetches changes over the line whenever a source has any.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,8 +48,6 @@ struct Round<'a> {
     confirmation: Option<u64>,
     /// The follower's newest whole state.
     own: Option<Point>,
-    /// The nodes that have had a replica since the follower was last up to date.
-    replicas: &'a mut BTreeSet<NodeId>,
     /// The last failure of a source.
     failure: Option<String>,
 }
@@ -61,7 +58,6 @@ impl FollowerHost {
         let mut confirmed: Option<Instant> = None;
         let mut confirmation: u64 = rand::random();
         let mut retry = PAUSE;
-        let mut replicas = BTreeSet::new();
         loop {
             let (demands, tried) = *follower.demands.borrow();
             let interval = self.confirm_interval(follower);
@@ -77,7 +73,6 @@ impl FollowerHost {
                 urgency,
                 confirmation: confirms.then_some(confirmation),
                 own: None,
-                replicas: &mut replicas,
                 failure: None,
             };
             let outcome = Box::pin(round.run()).await;
@@ -160,13 +155,6 @@ impl Round<'_> {
         let mut has_waited = self.host.is_each_side(self.follower);
         loop {
             let (sources, is_across_gap) = self.sources();
-            let replicas: BTreeSet<_> = sources
-                .iter()
-                .filter(|source| source.is_replica)
-                .map(|source| source.node)
-                .collect();
-            self.replicas.extend(&replicas);
-
             let mut search = SourceSearch::new(self.host.data.state.id(), self.urgency);
             for source in sources {
                 if self
@@ -174,7 +162,6 @@ impl Round<'_> {
                     .await?
                     .is_some_and(|report| search.settles(report, self.own))
                 {
-                    *self.replicas = replicas;
                     return Ok(Some(source.node));
                 }
             }
@@ -189,7 +176,6 @@ impl Round<'_> {
             };
             if self.own.is_some() && !std::mem::replace(&mut has_waited, true) {
                 sleep(CATCH_UP_TIME).await;
-                while self.pull_from_former_replicas().await? {}
                 continue;
             }
 
@@ -211,49 +197,6 @@ impl Round<'_> {
                 ));
             }
         }
-    }
-
-    /// Takes the next changes from a node whose replica has moved away. Returns whether one had any.
-    async fn pull_from_former_replicas(&self) -> Result<bool> {
-        let Self { host, follower, .. } = *self;
-        let Identity { purpose, instance, .. } = &follower.id;
-        let place = host.followers.archive(follower).await?.progress().cloned();
-        let Some(place) = place.filter(|place| place.piece.is_none()) else { return Ok(false) };
-
-        for node in self.former_replicas() {
-            let want = Want::Former(place.clone());
-            let pull = Pull { purpose: *purpose, is_for_follower: false, want, confirmation: None };
-            let segment =
-                host.pull(node, instance, pull).await.ok().and_then(|answer| answer.segment);
-            let Some(segment) = segment.filter(|segment| segment.from == place) else { continue };
-
-            let mut archive = host.followers.archive(follower).await?;
-            if archive.append(segment, host.followers.keep(follower)).await? {
-                host.news().tell(instance);
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// The live nodes that have had a replica, and their neighbours that may have had one before this node started.
-    fn former_replicas(&self) -> Vec<NodeId> {
-        let Identity { purpose, instance, .. } = &self.follower.id;
-        let state = &self.host.data.state;
-        let desired = state.published();
-        let Some(spec) = purpose.declaration(&desired, &instance.store) else { return Vec::new() };
-
-        let view = state.view().unwrap_or_default();
-        let cells: BTreeSet<_> =
-            self.replicas.iter().filter_map(|node| Some(&view.node(*node)?.cell)).collect();
-        let nodes = view.alive().filter(|node| {
-            let labels = &node.about.labels;
-            self.replicas.contains(&node.id)
-                || cells.contains(&node.cell)
-                    && instance.is_used_by(labels)
-                    && carries(labels, &spec.on)
-        });
-        nodes.map(|node| node.id).filter(|node| !state.is_gone(*node)).collect()
     }
 
     /// The live sources in order, and whether an air gap lies before all nodes of the store.

@@ -52,8 +52,6 @@ pub(crate) enum Want {
     /// The first segment of a run.
     Base,
     After(Progress),
-    /// The same, from the journal of a replica that has left its group.
-    Former(Progress),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -185,14 +183,6 @@ impl FollowerHost {
                 return self.answer_from_archive(instance, &pull).await;
             }
             let _turn = self.pulls.acquire().await?;
-            if let Want::Former(place) = pull.want {
-                return self
-                    .data
-                    .providers
-                    .replicas()
-                    .feed_from_former(instance, place, size)
-                    .await;
-            }
             self.answer_from_store(from, instance, &pull, size)
                 .await?
                 .context("it has no working replica")

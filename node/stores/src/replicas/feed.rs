@@ -10,7 +10,9 @@ use tokio::time::sleep;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::consensus::{Standing, Work};
-use wattle_mesh_core::following::{Change, Content, MARK, Progress, Purpose, Segment, SourceRole};
+use wattle_mesh_core::following::{
+    Change, Content, MARK, Point, Progress, Purpose, Segment, SourceRole,
+};
 use wattle_node_local::timestamp;
 use wattle_node_providers::replication::{Deposed, Pending, Piece, Tenure};
 
@@ -28,8 +30,11 @@ const COPY_KEEP_MILLIS: u64 = 30 * DAY_MILLIS;
 /// The same for the office's copy, whose bundles may be a voyage apart.
 const OFFICE_KEEP_MILLIS: u64 = 180 * DAY_MILLIS;
 
-/// The largest effect that fits into a segment. Only a transaction that could not stream is larger, and leaves a gap.
-const MAX_EFFECT_BYTES: usize = MAX_SEGMENT_BYTES - (4 << 20);
+/// The largest effect that fits into a segment or a parcel. Only a transaction that could not stream is larger, and leaves a gap.
+const MAX_EFFECT_BYTES: usize = MAX_SEGMENT_BYTES - (5 << 20);
+
+/// The size of the changes that a search reads at once, in bytes. The replica's work waits meanwhile.
+const SEARCH_BYTES: usize = 1 << 20;
 
 /// The interval at which a request checks whether the leader has applied its commits.
 const APPLY_POLL: Duration = Duration::from_millis(5);
@@ -107,10 +112,31 @@ impl ReplicaHost {
         Ok(answer)
     }
 
+    /// The last `count` marks in the journal of `instance`, the oldest first. Each base begins with one.
+    pub(crate) async fn last_marks(
+        &self,
+        instance: &StoreInstance,
+        count: usize,
+    ) -> Result<Vec<Point>> {
+        let group = self.group(instance).context("this node has no replica of it")?;
+        let end = self.journal(&group).await.end().map_or(0, |end| end.index);
+
+        let mut marks = Vec::new();
+        let mut index = 0;
+        while index < end {
+            let mut journal = self.journal(&group).await;
+            let frames = journal.with(move |it| it.frames_after(index, SEARCH_BYTES)).await?;
+            index = frames.last().map_or(end, |(_, change)| change.point.index);
+
+            let found = frames.iter().filter(|(_, change)| change.effect.is_empty());
+            marks.extend(found.map(|(_, change)| change.point));
+            marks.drain(..marks.len().saturating_sub(count));
+        }
+        Ok(marks)
+    }
+
     /// Drops the changes that no follower can need any more.
     pub(crate) async fn expire_journals(&self) {
-        self.expire_former_journals().await;
-
         let desired = self.state.published();
         for group in self.all() {
             let declared = |purpose: Purpose| purpose.declaration(&desired, &group.instance.store);
@@ -166,23 +192,18 @@ impl ReplicaHost {
         work: &Work,
     ) -> io::Result<()> {
         let Some(end) = journal.end() else { return Ok(()) };
-        if group.with(|shared| matches!(shared.standing, Standing::Leaving { .. }))
-            && !self.is_deleted(&group.instance)
-        {
-            let folder = self.former_journal(&group.instance);
-            journal.or_clear(move |it| it.move_to(&folder)).await;
-        }
-
         let (last_effect, lineage) =
             group.with(|shared| (shared.last_effect, shared.status.as_ref().map(|it| it.lineage)));
 
+        // A journal that is being copied does not lead to the data yet.
+        let is_copying = group.with(|shared| matches!(shared.standing, Standing::Copying { .. }));
         // A lineage without a parent begins with whatever files an operator has accepted.
-        let is_foreign =
-            lineage.is_some_and(|it| it.parent.is_none() && it.generation != end.stamp.epoch);
+        let is_foreign = !is_copying
+            && lineage.is_some_and(|it| it.parent.is_none() && it.generation != end.stamp.epoch);
         if is_foreign || matches!(work, Work::Clear | Work::Restore | Work::Open { is_new: true }) {
             return journal.clear().await;
         }
-        if end.index != last_effect {
+        if !is_copying && end.index != last_effect {
             journal.or_clear(move |it| it.rewind(last_effect)).await;
         }
         if matches!(work, Work::Flush) {

@@ -6,21 +6,21 @@
 //! frame = length:u32 checksum:u64 (previous point, change)
 //! ```
 //!
-//! It always ends at the replica's data, or is empty. It never holds the store up: without room, it drops its oldest
+//! A member's journal ends at its data, or is empty. It never holds the store up: without room, it drops its oldest
 //! files, and a follower that needed them reports a gap.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::{Buf as _, BufMut as _};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
 use wattle_mesh_core::following::{Change, Point};
-use wattle_node_local::data_dir::{make_private_folder, open_private};
+use wattle_node_local::data_dir::{make_private_folder, open_private, replace_file};
 use wattle_node_storage::state::Reserve;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,8 +31,11 @@ const FILE_BYTES: u64 = 256 << 10;
 const MAX_BYTES: u64 = 1 << 30;
 const FREE_SPACE_FACTOR: u64 = 4;
 
+/// The file with the index at which the replica's copy began, and the state there. That entry need not be an effect.
+const BASE_FILE: &str = "base";
+
 /// A change, after the point that precedes it. A missing file breaks that link.
-type Frame = (Option<Point>, Change);
+pub(super) type Frame = (Option<Point>, Change);
 
 /// The journal of one replica. Everything that touches its files blocks.
 #[derive(Default)]
@@ -117,15 +120,26 @@ impl Journal {
         self.cut_after(u64::MAX)
     }
 
-    fn push(&mut self, change: Change) {
+    /// The point of its last change.
+    pub(super) fn end(&self) -> Option<Point> {
+        self.end
+    }
+
+    pub(super) fn push(&mut self, change: Change) {
         self.unwritten.push((self.end.replace(change.point), change));
     }
 
-    /// Makes it end with the effect at `index`, as before a replay. If it lacks that one, it no longer leads to the data.
+    /// Makes it end with the state at `index`, as before a replay. If it lacks that one, it no longer leads to the data.
     pub(super) fn rewind(&mut self, index: u64) -> io::Result<()> {
         self.write()?;
         self.cut_after(index)?;
-        if self.end.is_some_and(|end| end.index == index) { Ok(()) } else { self.clear() }
+
+        let base = || wire::decode::<(u64, Option<Point>)>(&fs::read(self.base_path()).ok()?).ok();
+        if self.end.is_some_and(|end| end.index == index) || base() == Some((index, self.end)) {
+            Ok(())
+        } else {
+            self.clear()
+        }
     }
 
     /// Makes it durable, and drops the files for which there is no room.
@@ -157,44 +171,58 @@ impl Journal {
         self.make_room()
     }
 
-    /// The changes after `point`, until they have `size` bytes. `None` if it does not have that point, or has lost the next.
+    /// The changes after `point`, of about `size` bytes. `None` if it does not have that point, or has lost the next.
     pub(super) fn after(&mut self, point: Point, size: usize) -> io::Result<Option<Vec<Change>>> {
         if self.end == Some(point) {
             return Ok(Some(Vec::new()));
         }
-        self.write()?;
 
-        let earlier = self.files.partition_point(|(first, _)| *first <= point.index);
         let mut changes: Vec<Change> = Vec::new();
-        let mut bytes = 0;
-        'files: for &(first, _) in self.files.range(earlier.saturating_sub(1)..) {
-            for (_, (previous, change)) in self.read(first)? {
-                if change.point.index <= point.index {
-                    continue;
-                }
-                if previous != Some(changes.last().map_or(point, |last| last.point)) {
-                    break 'files;
-                }
-                bytes += size_of::<Point>() + change.effect.len();
-                changes.push(change);
-                if bytes >= size {
-                    break 'files;
-                }
+        for (previous, change) in self.frames_after(point.index, size)? {
+            if previous != Some(changes.last().map_or(point, |last| last.point)) {
+                break;
             }
+            changes.push(change);
         }
         Ok(Some(changes).filter(|changes| !changes.is_empty()))
     }
 
-    /// Moves its changes to the folder `to`, which is replaced and dated now. It is empty afterwards.
-    pub(super) fn move_to(&mut self, to: &Path) -> io::Result<()> {
+    /// The first frame after `index`, and those that fit into `size` bytes with it. Their links may be broken.
+    pub(super) fn frames_after(&mut self, index: u64, size: usize) -> io::Result<Vec<Frame>> {
         self.write()?;
-        _ = fs::remove_dir_all(to);
-        make_private_folder(to)?;
 
-        for &(first, _) in &self.files {
-            fs::rename(self.path(first), to.join(first.to_string()))?;
+        let earlier = self.files.partition_point(|(first, _)| *first <= index);
+        let mut frames = Vec::new();
+        let mut bytes = 0;
+        for &(first, _) in self.files.range(earlier.saturating_sub(1)..) {
+            for (_, (previous, change)) in self.read(first)? {
+                if change.point.index <= index {
+                    continue;
+                }
+                bytes += size_of::<Point>() + change.effect.len();
+                if bytes <= size || frames.is_empty() {
+                    frames.push((previous, change));
+                }
+                if bytes >= size {
+                    return Ok(frames);
+                }
+            }
         }
-        self.clear()
+        Ok(frames)
+    }
+
+    /// Replaces the changes after `index` by the `frames` of another journal.
+    pub(super) fn replace_after(&mut self, index: u64, frames: Vec<Frame>) -> io::Result<()> {
+        self.cut_after(index)?;
+        self.end = frames.last().map(|(_, change)| change.point).or(self.end);
+        self.unwritten = frames;
+        self.write()
+    }
+
+    /// Notes durably that its end is the state at `index`.
+    pub(super) fn note_base(&self, index: u64) -> io::Result<()> {
+        let note = wire::encode(&(index, self.end)).map_err(io::Error::other)?;
+        replace_file(&self.base_path(), &note).map_err(io::Error::other)
     }
 
     pub(super) fn clear(&mut self) -> io::Result<()> {
@@ -279,26 +307,30 @@ impl Journal {
         Ok(std::iter::from_fn(next).collect())
     }
 
+    fn base_path(&self) -> PathBuf {
+        self.folder.clone().unwrap_or_default().join(BASE_FILE)
+    }
+
     fn path(&self, first: u64) -> PathBuf {
         self.folder.clone().unwrap_or_default().join(first.to_string())
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use rand::rngs::SmallRng;
     use rand::{Rng as _, SeedableRng as _};
     use wattle_mesh_core::following::EffectStamp;
 
     use super::*;
 
-    fn open(folder: &tempfile::TempDir) -> Journal {
+    pub(in crate::replicas) fn open(folder: &tempfile::TempDir) -> Journal {
         let mut journal = Journal::default();
         journal.open(folder.path().join("journal")).unwrap();
         journal
     }
 
-    fn change(index: u64, tenure: u64, size: usize) -> Change {
+    pub(in crate::replicas) fn change(index: u64, tenure: u64, size: usize) -> Change {
         let stamp = EffectStamp { tenure, epoch: 0, term: 0, time: index };
         Change { point: Point { index, stamp }, effect: vec![1; size].into() }
     }

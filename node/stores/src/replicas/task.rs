@@ -77,8 +77,6 @@ struct Task<'a> {
     noted_index: u64,
     /// The last known [`Machine::progress`].
     progress: u64,
-    /// The index of the last known membership.
-    membership: u64,
 }
 
 /// The state of a tenure. Dropping it fails its requests, and then lets waiting ones see that.
@@ -132,7 +130,6 @@ impl<'a> Task<'a> {
             noted_timeline: Timeline::default(),
             noted_index: 0,
             progress: 0,
-            membership: 0,
         }
     }
 
@@ -191,7 +188,6 @@ impl<'a> Task<'a> {
                 work::log_decision(&host.state, &group.instance, decision);
             }
             self.publish(&replica);
-            self.mark_new_members(&replica);
             if outputs.iter().any(|output| matches!(output, Output::Work(_))) {
                 group.with(|shared| shared.last_effect = replica.last_applied_effect());
             }
@@ -236,7 +232,10 @@ impl<'a> Task<'a> {
     fn handle_command(&self, replica: &mut Replica, command: Command) -> Result<()> {
         let now = self.host.state.now();
         match command {
-            Command::Message(from, message) => replica.handle_message(now, from, message),
+            Command::Message(from, mut message) => {
+                self.host.request_journal(self.group, &replica.meta().standing, &mut message);
+                replica.handle_message(now, from, message);
+            }
             Command::Probe(node) => replica.probe(now, node),
             Command::Found(epoch) => replica.found(now, WallClock::default().now(), epoch),
             Command::Succeeded(lineage) => replica.handle_lineage(lineage),
@@ -361,17 +360,6 @@ impl<'a> Task<'a> {
                 leading.drained_at = Some(Instant::now() + patience);
             }
             Output::Deposed => self.end_tenure(),
-        }
-    }
-
-    /// Gives the journal of a new member a point in common with the others, so that followers can continue there.
-    fn mark_new_members(&mut self, replica: &Replica) {
-        let index = replica.membership().index;
-        if std::mem::replace(&mut self.membership, index) != index
-            && let Some(leading) = &self.leading
-            && self.host.is_followed(self.group)
-        {
-            drop(leading.tenure.propose(MARK.into()));
         }
     }
 

@@ -19,6 +19,7 @@ use wattle_node_storage::state::{KeptCopy, Stamp, StampMismatch, StoreGate};
 use super::ReplicaHost;
 use super::group::Group;
 use super::journal::LockedJournal;
+use super::journal_copy::{JournalCursor, JournalPiece};
 use super::mend::with_remedy;
 use crate::asides::Purpose;
 
@@ -101,6 +102,9 @@ impl ReplicaHost {
                 }
                 machine.open(is_new).await?;
             }
+            Work::Apply(effects) if let Some(piece) = JournalPiece::parse(&effects) => {
+                journal.or_clear(move |it| piece.write(it)).await;
+            }
             Work::Apply(effects) => {
                 let bare = without_stamps(effects.clone());
                 let applied = self.apply_with_mending(group, &*machine, bare).await;
@@ -115,6 +119,9 @@ impl ReplicaHost {
                     self.write_stamp(group, machine).await?;
                 }
                 return Ok(Worked::Flushed(first_left));
+            }
+            Work::Read(cursor, size) if let Some(place) = JournalCursor::parse(&cursor) => {
+                return place.answer(group, journal, size).await.map_err(BackendError::other);
             }
             Work::Read(cursor, size) => {
                 let read = self.with_mending(group, || machine.read(cursor.clone(), size)).await;

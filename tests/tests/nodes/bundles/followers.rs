@@ -1,14 +1,15 @@
 //! The catalogue goes to the ship, and the ship's history to the office.
 
 use wattle_tests::manifest::ManifestText;
+use wattle_tests::wait::PATIENCE;
 
-use super::{Gap, bundle, count};
+use super::{Gap, bundle, count, node_of};
 use crate::followers::copies::{CATALOGUE, COPIED, FILL, reads};
 use crate::followers::{CHAIN, CREATE, SHOP, now, sales_at, sell, until_ok};
 
 #[tokio::test]
 async fn copies_and_histories_cross_the_gap_despite_lost_and_repeated_bundles() {
-    let gap = Gap::new().await;
+    let mut gap = Gap::new().await;
     let Gap { office, ship, stick, mesh } = &gap;
     let manifest = format!("{CHAIN}{COPIED}").replace("role = \"till\"", "cell = \"ship\"");
     office.apply(&ManifestText::new(manifest).write(mesh, "app.toml").await).await.ok();
@@ -44,4 +45,50 @@ async fn copies_and_histories_cross_the_gap_despite_lost_and_repeated_bundles() 
     let (at_ship, at_office) = gap.trip().await;
     assert_eq!([&at_ship, &at_office].map(|one| count(&one["packed"][0], "segments")), [0, 0]);
     assert!(!office.verb(["store", "history", SHOP, "--verify"]).await.ok().contains("GAP"));
+
+    // No answer tells the office that the ship has lost its copy.
+    gap.ship.stop(PATIENCE).await;
+    std::fs::remove_dir_all(gap.ship.data().join("followers/archives")).unwrap();
+    gap.ship.restart().await;
+    for cents in [130, 140] {
+        gap.office
+            .verb(["sql", CATALOGUE, &format!("UPDATE goods SET cents = {cents}")])
+            .await
+            .ok();
+        bundle(&gap.office, "pack", &gap.stick, &["--one-way"]).await.ok();
+        bundle(&gap.ship, "sync", &gap.stick, &[]).await.ok();
+        reads(&gap.ship, cents).await;
+    }
+}
+
+#[tokio::test]
+async fn the_changes_since_the_last_stick_move_with_the_only_replica() {
+    let mut gap = Gap::new().await;
+    let manifest = CHAIN.replace("role = \"till\"", "cell = \"ship\"");
+    gap.office.apply(&ManifestText::new(manifest).write(&gap.mesh, "app.toml").await).await.ok();
+    gap.trip().await;
+    until_ok(&gap.ship, &["sql", SHOP, CREATE]).await;
+    bundle(&gap.ship, "pack", &gap.stick, &[]).await.ok();
+    bundle(&gap.office, "sync", &gap.stick, &[]).await.ok();
+
+    // The ship never learns that its base has arrived. Each old machine is switched off at once.
+    let mut times = Vec::new();
+    for (id, name) in [(1, "second"), (2, "third")] {
+        let successor = node_of(&gap.mesh, "ship", name).start().await;
+        sell(&gap.ship, id, 400_000).await;
+        times.push(now().await);
+        until_ok(&gap.ship, &["store", "mv", SHOP, "--to", name]).await;
+        std::mem::replace(&mut gap.ship, successor).stop(PATIENCE).await;
+    }
+    gap.ship.stop(PATIENCE).await;
+    gap.ship.restart().await;
+    sell(&gap.ship, 3, 10).await;
+    times.push(now().await);
+
+    bundle(&gap.ship, "pack", &gap.stick, &[]).await.ok();
+    bundle(&gap.office, "sync", &gap.stick, &[]).await.ok();
+    for (time, ids) in times.iter().zip(["1", "1_2", "1_2_3"]) {
+        assert_eq!(sales_at(&gap.office, time).await.ok(), format!("ids\n{ids}\n"));
+    }
+    assert!(!gap.office.verb(["store", "history", SHOP, "--verify"]).await.ok().contains("GAP"));
 }

@@ -35,6 +35,33 @@ fn largest_segment(node: &TestNode) -> PathBuf {
 }
 
 #[tokio::test]
+async fn a_store_that_has_moved_without_contact_is_restored_to_before_and_after_the_move() {
+    let mesh = TestMesh::new().await;
+    let [mut keeper, mut till] =
+        chain(&mesh, office(&mesh, "office"), ManifestText::new(CHAIN)).await;
+    let successor = super::till(&mesh, "successor").start().await;
+    verified(&keeper, SHOP, 1).await;
+    keeper.stop(PATIENCE).await;
+
+    sell(&till, 1, LARGE).await;
+    let before = now().await;
+    until_ok(&till, &["store", "mv", SHOP, "--to", "successor"]).await;
+    till.stop(PATIENCE).await;
+    sell(&successor, 2, 10).await;
+    let after = now().await;
+
+    keeper.restart().await;
+    assert_eq!(verified(&keeper, SHOP, 1).await[0]["periods"].as_array().unwrap().len(), 1);
+    for (time, ids) in [(&before, "ids\n1\n"), (&after, "ids\n1_2\n")] {
+        keeper
+            .verb(["store", "restore", SHOP, "--site", "north", "--at", time, "--yes"])
+            .await
+            .ok();
+        assert_eq!(until_ok(&successor, &["sql", SHOP, "--csv", SALES]).await, ids);
+    }
+}
+
+#[tokio::test]
 async fn a_lost_segment_is_named_and_is_fetched_again_while_the_site_has_it() {
     let mesh = TestMesh::new().await;
     let [keeper, mut till] = chain(&mesh, office(&mesh, "office"), ManifestText::new(CHAIN)).await;

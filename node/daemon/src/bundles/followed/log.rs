@@ -1,21 +1,16 @@
 //! Packs the segments of a store that has a log.
 
 use anyhow::{Context as _, Result, ensure};
-use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
 use wattle_mesh_core::following::{Point, Progress, Purpose, Segment, SourceRole};
-use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
 use wattle_node_stores::followers::Packer;
 
 use super::{Packing, Reached, Step};
 use crate::bundles::store_frames::{FRAME_BYTES, FrameSender};
 
-/// The folder of the states with which the last bases were packed. A node's backup omits it.
-const PACKED: &str = ".tmp-packed-bases";
-
-/// The number of those states for each store. Any of them may be the last that has arrived.
-const REMEMBERED_BASES: usize = 8;
+/// The number of a history's earlier bases of which any may be the last that has arrived.
+const UNANSWERED_BASES: usize = 8;
 
 const NO_LEADER: &str = "the store has no leader now: pack the bundle again";
 
@@ -53,9 +48,8 @@ impl Packing {
         }
 
         // The changes come first all the same, since a base needs a leader and room on its disk.
-        let needs_base = self.is_one_way && self.purpose == Purpose::History;
         let (point, role) = match continued {
-            Some(reached) if !needs_base => reached,
+            Some(reached) if !self.repeats_base => reached,
             _ => self.send_base(continued.map(|(point, _)| point), out).await?,
         };
 
@@ -94,14 +88,11 @@ impl Packing {
         unconfirmed: Option<Point>,
         out: &FrameSender,
     ) -> Result<(Point, SourceRole)> {
+        let earlier = self.earlier_bases().await?;
         let mut base = self.packer(None);
         let first = base.next().await?.context(NO_LEADER)?;
 
         // An earlier base may have arrived without an answer. The changes since then keep a gap out of its history.
-        let folder = self.carrier.folder.join(PACKED);
-        let note = folder.join(&self.note);
-        let saved = tokio::fs::read(&note).await.unwrap_or_default();
-        let mut earlier: Vec<Point> = wire::decode(&saved).unwrap_or_default();
         for &last in unconfirmed.iter().chain(&earlier) {
             let changes = self.packer(Some(Progress { last, ..Progress::default() }));
             if self.send_all(changes, out).await?.is_some() {
@@ -110,19 +101,18 @@ impl Packing {
         }
 
         self.send_segment(&first, out).await?;
-        let (point, role) = self.send_all(base, out).await?.context(NO_LEADER)?;
+        self.send_all(base, out).await?.context(NO_LEADER)
+    }
 
-        if self.purpose == Purpose::History {
-            earlier.push(point);
-            let points =
-                wire::encode(&earlier.split_off(earlier.len().saturating_sub(REMEMBERED_BASES)))?;
-            let remember = move || {
-                make_private_folder(&folder)?;
-                replace_file(&note, &points)
-            };
-            spawn_blocking(remember).await??;
+    async fn earlier_bases(&self) -> Result<Vec<Point>> {
+        if self.purpose != Purpose::History {
+            return Ok(Vec::new());
         }
-        Ok((point, role))
+
+        // The journal does not tell them from those of the office's copy.
+        let has_other = !self.renews_copy && self.carrier.copied_contract(&self.instance).is_ok();
+        let per_bundle = 1 + usize::from(has_other);
+        self.carrier.host.last_bases(&self.instance, per_bundle * UNANSWERED_BASES).await
     }
 
     fn packer(&self, progress: Option<Progress>) -> Packer {

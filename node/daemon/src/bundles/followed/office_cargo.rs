@@ -135,10 +135,7 @@ impl Cargo for OfficeCopyCargo {
             let theirs = newest(&turn.known.theirs, name, |node| !turn.known.away.contains(&node));
             let takes_segments = turn.known.theirs.iter().all(|one| one.name != ONLY_SNAPSHOTS);
             let place = if takes_segments && self.0.host.has_log(Purpose::OfficeCopy, &instance) {
-                // Without answers, the site would not learn that the office has lost its archive.
-                let log = theirs
-                    .and_then(|(_, position)| position.log)
-                    .filter(|_| turn.known.one_way.is_none());
+                let log = theirs.and_then(|(_, position)| position.log);
                 Place::Log {
                     progress: log.map(|(last, _)| Progress { last, ..Progress::default() }),
                     max_bytes: log.map(|(_, size)| size.max(MIN_BACKLOG_BYTES)),

@@ -152,9 +152,7 @@ impl Cargo for SegmentCargo {
             let progress = theirs.map(|(_, progress)| progress);
 
             let place = if self.0.host.takes_snapshots(&instance) {
-                // Without answers, this end would not learn that the snapshot has expired.
-                let snapshot = progress
-                    .filter(|it| it.is_snapshot && it.is_whole() && turn.known.one_way.is_none());
+                let snapshot = progress.filter(|it| it.is_snapshot && it.is_whole());
                 Place::Snapshot(snapshot.map(|it| it.last.stamp.tenure))
             } else {
                 Place::Log { progress, max_bytes: None }
