@@ -91,8 +91,8 @@ pub(super) enum StoreVerb {
     /// Bring an SQLite file, an SQL dump or CSV into a store.
     ///
     /// A file or a dump becomes the database. CSV with --table adds and updates rows by their key, and writes only those that
-    /// differ. Each is one transaction. A key-value store takes CSV with the columns `key` and `value`, and every store takes a
-    /// backup; both work like `wattle store restore`.
+    /// differ. A key-value store takes CSV with the columns `key` and `value`, and every store takes a
+    /// backup. An import is atomic; one that can't be needs --allow-partial.
     #[cfg(feature = "sqlite")]
     Import(import::Import),
     /// Write a database as an SQLite file or an SQL dump, or a table or keys as CSV.

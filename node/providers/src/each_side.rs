@@ -1,6 +1,7 @@
 //! The services of a replica in `each-side` mode. A blob store is a key-value store of names, with the bytes beside it.
 
 mod blobs;
+mod import;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use wattle_node_storage::state::{
     KeySnapshot, KeyValueTables, MergeStep, MergeTables, StoreReadError,
 };
 
-pub use self::blobs::{MergingBlobs, Stored};
+pub use self::blobs::{MergingBlobs, ObjectImport, Stored};
+pub use self::import::ImportedEntry;
 use crate::error::BackendError;
 use crate::keyvalue::{EmbeddedStore, KeyPage, Store};
 
@@ -104,10 +106,7 @@ impl MergingStore {
         let write = tokio::spawn(async move {
             let (outcome, changes) = tables.write(bytes as u64, step).await?;
             if let Some(released) = released {
-                let (mut released, due) = (released.lock(), Instant::now() + RELEASE_DELAY);
-                let new =
-                    changes.released.into_iter().take(MAX_RELEASED.saturating_sub(released.len()));
-                released.extend(new.map(|(name, value)| (due, name, value)));
+                release(&released, changes.released);
             }
             changed.notify_one();
             Ok(outcome)
@@ -184,6 +183,14 @@ impl Store for MergingStore {
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move { self.tables.head().map(drop).map_err(failed) })
     }
+}
+
+/// Schedules the deletion of the bytes of replaced `values`.
+fn release(released: &Released, values: Vec<(String, Bytes)>) {
+    let mut released = released.lock();
+    let due = Instant::now() + RELEASE_DELAY;
+    let new = values.into_iter().take(MAX_RELEASED.saturating_sub(released.len()));
+    released.extend(new.map(|(name, value)| (due, name, value)));
 }
 
 fn failed(error: anyhow::Error) -> BackendError {

@@ -99,14 +99,14 @@ impl Store<'_> {
         });
         self.run(&["export", id, &export]).await;
         self.write("mistake").await;
-        let imported = self.node.verb(["store", "import", id, &export, "--replace"]).await;
-        assert_eq!(
-            imported.stderr.contains("not atomic"),
-            self.mode == "each-side",
-            "{imported:?}"
-        );
-        imported.ok();
+        self.run(&["import", id, &export, "--replace"]).await;
         assert_eq!(self.contents().await, expected, "{id} is imported");
+
+        if self.kind == "sql" {
+            self.write("mistake").await;
+            self.run(&["import", id, &backup, "--replace"]).await;
+            assert_eq!(self.contents().await, expected, "the backup of {id} is imported");
+        }
 
         next.write("other").await;
         if self.kind != "keys" || [self.mode, next.mode].contains(&"each-side") {

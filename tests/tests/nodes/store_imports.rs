@@ -26,6 +26,12 @@ replicas = 2
 during_partition = "majority"
 [provider.photos]
 contract = "wasi:blobstore"
+[provider.prices]
+contract = "wasi:keyvalue"
+replicas = 2
+during_partition = "each-side"
+[provider.several]
+contract = "wattle:sql"
 [provider.carts]
 contract = "wasi:keyvalue"
 "#;
@@ -114,6 +120,7 @@ async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_u
     migrations_travel_and_the_outbox_stays(&shop).await;
     price_lists(&shop).await;
     no_other_rows_are_lost(&shop).await;
+    several_databases_need_a_flag(&shop).await;
     keys(&shop).await;
     crashes_are_rolled_back(&mut shop).await;
 }
@@ -297,6 +304,28 @@ async fn no_other_rows_are_lost(shop: &Shop) {
     assert_eq!(shop.sql("shop/plain", "SELECT * FROM kinds").await, "1,a, 2,b,1 3,c,");
 }
 
+async fn several_databases_need_a_flag(shop: &Shop) {
+    let in_other = async |script| {
+        shop.nodes[0].verb(["sql", "shop/several", "--database", "other", script]).await.ok()
+    };
+    shop.sql("shop/several", "CREATE TABLE t AS SELECT 'saved' AS word").await;
+    in_other("CREATE TABLE gone (a); DROP TABLE gone").await;
+    shop.store("export shop/several one.backup").await.ok();
+    shop.store("import shop/several one.backup --replace").await.ok();
+
+    in_other("CREATE TABLE t AS SELECT 'kept' AS word").await;
+    shop.store("export shop/several two.backup").await.ok();
+    shop.sql("shop/several", "UPDATE t SET word = 'newer'").await;
+    for file in ["one.backup", "two.backup"] {
+        shop.refuses(&format!("import shop/several {file} --replace"), "add --allow-partial").await;
+    }
+    assert_eq!(shop.sql("shop/several", "SELECT word FROM t").await, "newer");
+    assert!(in_other("SELECT * FROM t").await.contains("kept"));
+
+    shop.says("import shop/several two.backup --replace --allow-partial", "2 databases").await;
+    assert_eq!(shop.sql("shop/several", "SELECT word FROM t").await, "saved");
+}
+
 async fn keys(shop: &Shop) {
     shop.mesh.write("keys.csv", "key,value\nanna,=tea\n007,\\x00ff\n");
     shop.says("import shop/carts keys.csv", "2 keys").await;
@@ -332,9 +361,11 @@ fn entries(contract: &str, count: u32, value: &str) -> String {
 }
 
 async fn crashes_are_rolled_back(shop: &mut Shop) {
-    for (store, contract, count) in
-        [("shop/sessions", "wasi:keyvalue", 60_000), ("shop/photos", "wasi:blobstore", 10_000)]
-    {
+    for (store, contract, count) in [
+        ("shop/sessions", "wasi:keyvalue", 60_000),
+        ("shop/photos", "wasi:blobstore", 10_000),
+        ("shop/prices", "wasi:keyvalue", 60_000),
+    ] {
         let few = shop.mesh.write("few", entries(contract, 3, "earlier"));
         shop.nodes[0].verb(["store", "restore", few.to_str().unwrap(), store]).await.ok();
 
@@ -354,8 +385,8 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
         }
 
         // A later rollback would erase this copy.
-        let has_keys = contract == "wasi:keyvalue";
-        if has_keys {
+        let is_copied = store == "shop/sessions";
+        if is_copied {
             eventually("keys are copied", PATIENCE, async || {
                 let answer = shop.nodes[0].verb(["store", "copy", "shop/carts", store]).await;
                 holds(answer.code == Some(0), &answer.stderr)
@@ -369,7 +400,7 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
         })
         .await;
         let after = String::from_utf8_lossy(&shop.read("after")).into_owned();
-        assert_eq!(after.contains("anna"), has_keys);
+        assert_eq!(after.contains("anna"), is_copied);
         assert_eq!(["earlier", "later"].map(|value| after.matches(value).count()), [3, 0]);
         shop.store(&format!("import {store} few --replace")).await.ok();
     }

@@ -234,6 +234,14 @@ async fn a_counter_moves_to_redis_and_back_under_steady_requests() {
     gate.verb(["link", "rm", "counter/counter", "wasi:keyvalue"]).await.ok();
     assert_eq!(served(http, "any.example", "/").await.number(), last + 1);
     assert_eq!(count(), last, "Redis has the copy as it was");
+
+    let file = mesh.write("keys.csv", "bucket,key,value\nvisits,count,7\n");
+    let import = ["store", "import", "counter/cache", file.to_str().unwrap(), "--replace"];
+    let refused = gate.verb(import).await.refused();
+    assert!(refused.contains("add --allow-partial"), "{refused}");
+    assert_eq!(count(), last);
+    gate.verb(import.into_iter().chain(["--allow-partial"])).await.ok();
+    assert_eq!(count(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

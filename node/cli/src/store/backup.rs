@@ -70,6 +70,14 @@ struct StepReply {
     is_atomic: bool,
 }
 
+/// The demand that a backup is written as a whole or not at all.
+#[derive(Clone, Copy)]
+pub(super) enum Atomicity<'a> {
+    Unwanted,
+    IfPossible,
+    Required { refusal: &'a str },
+}
+
 impl Backup {
     pub(super) async fn run(self) -> Result<()> {
         let (outcome, text) = self.write().await?;
@@ -135,20 +143,19 @@ impl Restore {
         must_wait: bool,
         on_other: fn(&str),
     ) -> Result<(Value, String)> {
-        self.load(must_wait, on_other, None).await
+        self.load(must_wait, on_other, Atomicity::Unwanted).await
     }
 
-    /// Restores the store as a whole or not at all. If its node can't, prints this `warning` first.
-    pub(super) async fn import(&self, warning: &str) -> Result<Value> {
-        Ok(self.load(false, note_other_store, Some(warning)).await?.0)
+    /// Restores the store for an import, and returns the outcome as JSON.
+    pub(super) async fn import(&self, atomicity: Atomicity<'_>) -> Result<Value> {
+        Ok(self.load(false, note_other_store, atomicity).await?.0)
     }
 
-    /// With a warning for the case that it is `not_atomic`, it asks for an atomic restore.
     async fn load(
         &self,
         must_wait: bool,
         on_other: fn(&str),
-        not_atomic: Option<&str>,
+        atomicity: Atomicity<'_>,
     ) -> Result<(Value, String)> {
         let (store, path) = (&self.store, self.file.display());
         let failed = || format!("can't read {path}");
@@ -173,12 +180,13 @@ impl Restore {
                     size,
                     replace: self.replace,
                     wants_id: true,
-                    wants_atomic: not_atomic.is_some(),
+                    wants_atomic: !matches!(atomicity, Atomicity::Unwanted),
                 },
             )
             .await?;
-        if let Some(warning) = not_atomic.filter(|_| !is_atomic && home.is_none()) {
-            eprintln!("wattle: warning: {warning}");
+        if let Atomicity::Required { refusal } = atomicity {
+            // A store that awaits its backup serves only once it has all of it.
+            ensure!(is_atomic || home.is_some(), "{refusal}");
         }
 
         let sending = Upload { at: &self.at, store, home, id: upload };

@@ -13,7 +13,7 @@ use rusqlite::Connection;
 use serde_json::json;
 use wattle_contracts::id::ComponentId;
 use wattle_node_providers::sql::{APP_TABLES, drop_outbox};
-use wattle_node_stores::data_access::read_backup;
+use wattle_node_stores::data_access::{BackupRecord, check_backup_head, read_backup};
 
 use self::extractor::DatabaseExtractor;
 use super::backup::{Backup, Received, folder_of, receive};

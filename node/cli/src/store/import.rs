@@ -8,14 +8,14 @@ use clap::Args;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{Migration, ProviderSpec, ReplicationMode};
+use wattle_contracts::record::{Migration, ProviderSpec};
 use wattle_node_api::{
     DataLine, IMPORT_STORE_QUESTION, ImportRequest, ImportStep, ImportedRows, SQL_QUESTION,
     SqlCell, SqlQuery,
 };
 use wattle_node_providers::sql::{APP_TABLES, drop_outbox, record_migrations, recorded_migrations};
 
-use super::backup::{Restore, note_inbox};
+use super::backup::{Atomicity, Restore, note_inbox};
 use super::bytes;
 use super::databases::KnownDatabases;
 use super::formats::csv::{self, Column, DecimalMark, Style};
@@ -44,6 +44,10 @@ pub(crate) struct Import {
     /// Delete the data that the file lacks: that of the database, or with --table the other rows.
     #[arg(long)]
     replace: bool,
+    /// Import even if a failure could leave a part of the file: into an external store, with a node that may run Wattle 0.3,
+    /// or from a backup that changes several databases.
+    #[arg(long)]
+    allow_partial: bool,
     /// Create the database of --database, although the store has others.
     #[arg(long, requires = "database")]
     create_database: bool,
@@ -124,22 +128,27 @@ impl Import {
             replace: self.replace,
             at: self.at.clone(),
         };
-        let store = &self.store;
-        let warning = if spec.kind.is_sql() {
-            format!("each database of `{store}` is replaced as a whole, but one after the other")
-        } else {
-            let why = if !spec.kind.is_stateful() {
-                "is not embedded"
-            } else if spec.replication_mode() == Some(ReplicationMode::EachSide) {
-                "takes writes on each side"
-            } else {
-                "was switched, or has a node that may run Wattle 0.3"
-            };
-            format!(
-                "`{store}` {why}, so this import is not atomic: apps see the entries arrive, and a failure leaves a part of them"
-            )
+        let why = match &spec.kind {
+            kind if !kind.is_stateful() => "is not embedded",
+            kind if kind.is_key_value() => "was switched, or has a node that may run Wattle 0.3",
+            _ => "has a node that may run Wattle 0.3",
         };
-        let outcome = restore.import(&warning).await?;
+        let refusal = format!(
+            "{}: `{}` {why}, so the import can't be atomic; to accept that a failure leaves a part of the file in the \
+             store, add --allow-partial",
+            self.refusal(),
+            self.store
+        );
+        let atomicity = if !self.allow_partial {
+            Atomicity::Required { refusal: &refusal }
+        } else if spec.kind.is_sql() {
+            // Each database is still one transaction.
+            Atomicity::Unwanted
+        } else {
+            Atomicity::IfPossible
+        };
+
+        let outcome = restore.import(atomicity).await?;
         Ok(entries_of(&outcome, &spec.kind))
     }
 

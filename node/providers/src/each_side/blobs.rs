@@ -3,6 +3,7 @@
 //! A container is a bucket, and a key of the bucket [`CONTAINERS`]. An object is a key whose value names its bytes. Those never
 //! change, and are one object of the embedded backend, which gives them checksums and a place in backups.
 
+mod import;
 mod snapshot;
 
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use wattle_mesh_net::WallClock;
 use wattle_node_storage::state::KeyValueTables;
 use wattle_runtime::BlobData;
 
+pub use self::import::ObjectImport;
 use self::snapshot::MergingSnapshot;
 use super::{MergingStore, failed, random};
 use crate::blobstore::{Containers, ObjectPage, ObjectSnapshot, no_bytes, no_container, no_object};

@@ -1,5 +1,6 @@
 //! The node's embedded database (redb), with a writer that does group commits.
 
+mod abortable;
 mod batch;
 mod check;
 mod file;
@@ -20,6 +21,7 @@ use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
 use tokio::sync::oneshot;
 
+pub use self::abortable::UncertainCommit;
 use self::batch::{Queued, Urgency};
 use self::file::DatabaseFile;
 pub(crate) use self::file::SharedLosses;

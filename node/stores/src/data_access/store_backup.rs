@@ -13,8 +13,8 @@ mod uploads;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::mpsc;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
@@ -33,7 +33,7 @@ use wattle_node_providers::keyvalue::{EmbeddedStore, KeyPage, Store as _};
 use wattle_node_providers::sql::{self, Databases};
 use wattle_node_storage::state::{IMPORT_JOURNAL, KeySnapshot};
 
-use self::format::{DataOrigin, Head, VERSION, Writer};
+use self::format::{Data, DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
 use super::{DataAccess, backup_response, invalid, response};
@@ -51,6 +51,7 @@ const QUEUED_LINES: usize = 4;
 const CONCURRENCY: usize = 16;
 
 /// A store of which this node has the data.
+#[derive(Clone)]
 struct ServedStore {
     providers: Arc<dyn ProviderAccess>,
     /// The name under which the data is kept.
@@ -60,6 +61,7 @@ struct ServedStore {
 }
 
 /// The way to the data of a [`ServedStore`].
+#[derive(Clone)]
 enum Access {
     /// Through its provider, with this backend unless it is a key-value store.
     Provider(Option<Backend>),
@@ -186,7 +188,8 @@ impl DataAccess {
             .filter(|_| wants_id)
             .map(|origin| DataLine::StoreId(origin.id));
         let wants_atomic = matches!(step, RestoreStep::Begin { wants_atomic: true, .. });
-        let offer = (wants_atomic && self.imports_atomically(&store)).then_some(DataLine::Atomic);
+        let offer =
+            (wants_atomic && self.import_method(&store).is_some()).then_some(DataLine::Atomic);
 
         let access = self.clone();
         // A restore that has begun to write continues if the operator disconnects.
@@ -388,6 +391,22 @@ where
         }
     });
     lines
+}
+
+/// The bytes of the backup in `lines`. They end with an error unless it is complete.
+fn bytes_of(lines: mpsc::Receiver<DataLine>) -> Data {
+    let next = |mut lines: mpsc::Receiver<DataLine>| async move {
+        loop {
+            match lines.recv().await {
+                Some(DataLine::Value(bytes)) => return Ok(Some((bytes.0.into(), lines))),
+                Some(DataLine::Done) => return Ok(None),
+                Some(DataLine::Failed(why)) => return Err(why),
+                Some(_) => {}
+                None => return Err("the backup was interrupted".to_owned()),
+            }
+        }
+    };
+    stream::try_unfold(lines, next).boxed()
 }
 
 /// Passes the bytes in the `lines` of a backup to `visit`, and returns its number of entries. Blocks.

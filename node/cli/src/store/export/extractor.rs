@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, Write};
 
 use anyhow::{Result, bail, ensure};
-use wattle_node_stores::data_access::{BackupRecord, check_backup_head};
+
+use super::{BackupRecord, check_backup_head};
 
 /// Maximum length of the head or of a record's line, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;
@@ -59,7 +60,7 @@ impl<'a, W: Write> DatabaseExtractor<'a, W> {
         };
         self.left = size;
         self.is_wanted = name == self.wanted;
-        self.names.insert(name);
+        ensure!(self.names.insert(name), "the backup has a database twice");
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use parking_lot::MutexGuard;
 use redb::WriteTransaction;
 
 use super::batch::{self, Queued};
@@ -56,17 +57,20 @@ pub(super) fn write_batches(
         match catch_damage(|| Ok(write_batch(file, lone, batch))) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "can't write to the database"),
-            Err(error) => {
-                tracing::error!(%error, "can't write to the database");
-                // The next write to that page would fail its whole batch again.
-                if !error.is::<DamagedPage>() {
-                    file.close();
-                } else if let Err(error) = file.rebuild(&writing, &|| false) {
-                    tracing::error!(error = format!("{error:#}"), "can't rebuild the database");
-                    file.close();
-                }
-            }
+            Err(error) => recover(file, &writing, &error),
         }
+    }
+}
+
+/// Makes the file writable again after a change has unwound with `error`.
+pub(super) fn recover(file: &DatabaseFile, writing: &MutexGuard<'_, ()>, error: &anyhow::Error) {
+    tracing::error!(%error, "can't write to the database");
+    // The next write to that page would fail its whole batch again.
+    if !error.is::<DamagedPage>() {
+        file.close();
+    } else if let Err(error) = file.rebuild(writing, &|| false) {
+        tracing::error!(error = format!("{error:#}"), "can't rebuild the database");
+        file.close();
     }
 }
 

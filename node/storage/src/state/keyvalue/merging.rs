@@ -157,12 +157,7 @@ impl MergeTables {
         let losses = database.losses().clone();
         let write = move |transaction: &WriteTransaction| {
             losses.get().check(&store)?;
-            let (outcome, mut changes) = catch_damage(|| {
-                let table = transaction.open_table(MERGING)?;
-                let rows = MergeRows { table: Some(&table), store: &store };
-                let mut replica = Replica::open(&rows)?;
-                Ok((step(&mut replica)?, replica.finish()?))
-            })?;
+            let (outcome, mut changes) = run(transaction, &store, step)?;
             let freed = save(transaction, &store, &mut changes)?;
             Ok((outcome, changes, freed))
         };
@@ -175,6 +170,38 @@ impl MergeTables {
             database.deleted(freed);
         }
         Ok((outcome, changes))
+    }
+
+    /// Repeats `step` while it returns true, all in one transaction, which an error aborts. `on_step` gets the changes
+    /// that are not rows. Blocks, and the node's other writes wait meanwhile.
+    pub fn write_atomically(
+        &self,
+        mut step: impl FnMut(&mut MergeStep<'_>) -> Result<bool>,
+        mut on_step: impl FnMut(Changes),
+    ) -> Result<()> {
+        let database = &self.tables.database;
+        let mut freed = 0;
+        database.write_or_abort(|transaction| {
+            database.losses().get().check(&self.store)?;
+            loop {
+                let (has_more, mut changes) = run(transaction, &self.store, &mut step)?;
+                let size = |(name, row): (&String, &Option<Vec<u8>>)| {
+                    name.len() + row.as_ref().map_or(0, Vec::len)
+                };
+                // A value is kept twice.
+                let bytes = 2 * changes.rows.iter().map(size).sum::<usize>() as u64;
+                database.check_room(bytes)?;
+
+                freed += save(transaction, &self.store, &mut changes)?;
+                on_step(changes);
+                if !has_more {
+                    return Ok(());
+                }
+            }
+        })?;
+
+        database.deleted(freed);
+        Ok(())
     }
 
     /// Records as writes of `writer` how the store's values differ from the replica's.
@@ -249,6 +276,20 @@ impl MergeTables {
             }
         }
     }
+}
+
+/// Runs a step on the replica of `store`, and returns its outcome and its changes, which are not saved yet.
+fn run<T>(
+    transaction: &WriteTransaction,
+    store: &str,
+    step: impl FnOnce(&mut MergeStep<'_>) -> Result<T>,
+) -> Result<(T, Changes)> {
+    catch_damage(|| {
+        let table = transaction.open_table(MERGING)?;
+        let rows = MergeRows { table: Some(&table), store };
+        let mut replica = Replica::open(&rows)?;
+        Ok((step(&mut replica)?, replica.finish()?))
+    })
 }
 
 /// Writes the rows and values of `changes`, and returns the size of the values that were deleted.

@@ -1,51 +1,72 @@
-//! Imports keys or objects as a whole or not at all, although their contracts have no transactions.
+//! Imports a backup as a whole or not at all.
 //!
-//! Requests are paused meanwhile. The earlier data first goes into a [journal](Journal) within the store, so it is wherever
-//! the half-written data is. No node serves a store that has a journal: it rolls that back first.
+//! One [database] and the replica of an [`each_side`] store take it in one transaction. Other keys and objects are written
+//! through their contracts, which have no transactions, while requests are paused. The earlier data first goes into a
+//! [journal](Journal) within the store, so it is wherever the half-written data is. No node serves a store that has a
+//! journal: it rolls that back first.
 
+mod database;
+mod each_side;
 mod journal;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, OptionFuture, join_all, try_join};
-use tokio::sync::mpsc;
+use anyhow::{Context as _, Result, anyhow, bail};
+use futures::future::{BoxFuture, OptionFuture, join_all};
+use futures::{FutureExt as _, TryStreamExt as _};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{ProviderKind, ReplicationMode};
 use wattle_mesh_core::desired_state::Target;
-use wattle_node_api::DataLine;
 use wattle_node_providers::pauses::LocalData;
 use wattle_node_providers::replication::Tenure;
 
 use self::journal::Journal;
 pub(crate) use self::journal::is_journal_entry;
-use super::format::{Section, Writer};
-use super::{Access, Contents, QUEUED_LINES, ServedStore, Uploads, dump, load};
+use super::format::Section;
+use super::{Access, Contents, ServedStore, Uploads, bytes_of, load};
 use crate::data_access::DataAccess;
+use crate::each_side::LocalReplica;
 use crate::replicas::DataPlace;
 
 /// The bounds on the time between two searches for interrupted imports. A waiting request asks for one.
 const MIN_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SEARCH_INTERVAL: Duration = Duration::from_secs(15);
 
+/// The means by which an import is atomic.
+pub(super) enum Method {
+    Database,
+    EachSide(Arc<LocalReplica>),
+    Journal,
+}
+
 impl DataAccess {
-    /// Whether an import into `store` can be atomic: only this node serves it, and any successor knows journals.
-    pub(super) fn imports_atomically(&self, store: &ServedStore) -> bool {
+    /// The method for an import into `store`; `None` if it can't be atomic.
+    pub(super) fn import_method(&self, store: &ServedStore) -> Option<Method> {
         let desired = self.state.published();
-        let Ok(Target::Provider(spec)) = desired.target(&store.id) else { return false };
-        matches!(store.access, Access::Provider(_))
-            && spec.kind.is_stateful()
-            && !spec.kind.is_sql()
-            && spec.replication_mode() != Some(ReplicationMode::EachSide)
-            && self.providers.switched_to(&store.id).is_none()
-            && self.state.reads_0_4(self.state.id())
-            && store.tenure().is_none_or(|tenure| tenure.all_read_0_4())
+        let Ok(Target::Provider(spec)) = desired.target(&store.id) else { return None };
+        if !matches!(store.access, Access::Provider(_))
+            || !spec.kind.is_stateful()
+            || self.providers.switched_to(&store.id).is_some()
+        {
+            return None;
+        }
+
+        if spec.kind.is_sql() {
+            return Some(Method::Database);
+        }
+        if spec.replication_mode() == Some(ReplicationMode::EachSide) {
+            return self.providers.each_side().replica(&store.id).map(Method::EachSide);
+        }
+        let all_know_journals = self.state.reads_0_4(self.state.id())
+            && store.tenure().is_none_or(|tenure| tenure.all_read_0_4());
+        all_know_journals.then_some(Method::Journal)
     }
 
     /// Rolls back the interrupted imports into the stores that this node serves, until `stop`.
@@ -56,11 +77,13 @@ impl DataAccess {
                 let mut stores = Vec::new();
                 for app in self.state.published().apps() {
                     for (name, spec) in &app.providers {
-                        if spec.kind.is_stateful() && !spec.kind.is_sql() {
-                            stores.push(self.roll_back_import(ComponentId::new(
-                                app.name.clone(),
-                                name.clone(),
-                            )));
+                        let id = ComponentId::new(app.name.clone(), name.clone());
+                        // Not through its provider: a store that counts as used has all its files checked.
+                        if spec.kind.is_stateful()
+                            && !spec.kind.is_sql()
+                            && self.store(&id, spec.kind.contract(), Access::Homeless).has_journal()
+                        {
+                            stores.push(self.roll_back_import(id));
                         }
                     }
                 }
@@ -73,9 +96,6 @@ impl DataAccess {
 
     async fn roll_back_import(&self, id: ComponentId) {
         let Ok(store) = self.served_store(&id) else { return };
-        if !store.has_journal() {
-            return;
-        }
         // An import that is still running has the pause.
         let Ok(_pause) = store.pause().await else { return };
 
@@ -143,19 +163,41 @@ impl ServedStore {
     }
 }
 
-/// Imports `backup`, and returns the number of its keys or objects.
+/// Imports `backup`, and returns the number of its keys, databases or objects.
 pub(super) async fn import(
     node: &DataAccess,
     store: &ServedStore,
     mut backup: Section,
     replace: bool,
 ) -> Result<u64> {
-    ensure!(
-        node.imports_atomically(store),
-        "the store has changed during the upload, so nothing was imported: try again"
-    );
-    let uploads = &*node.uploads;
-    let parts = load::check_backup(store, &store.open().await?, &mut backup).await?;
+    let contents = store.open().await?;
+    let parts = load::check_backup(store, &contents, &mut backup).await?;
+    match (node.import_method(store), &contents) {
+        (Some(Method::Database), Contents::Databases(all)) => {
+            if !replace {
+                load::ensure_empty(store, &contents).await?;
+            }
+            database::import(node, store, &**all, backup, replace).await?;
+            Ok(parts.len() as u64)
+        }
+        (Some(Method::EachSide(replica)), _) => {
+            each_side::import(node, store, &replica, backup, replace).await
+        }
+        (Some(Method::Journal), _) => {
+            import_with_journal(node, store, &parts, backup, replace).await
+        }
+        _ => bail!("the store has changed during the upload, so nothing was imported: try again"),
+    }
+}
+
+async fn import_with_journal(
+    node: &DataAccess,
+    store: &ServedStore,
+    parts: &BTreeSet<String>,
+    backup: Section,
+    replace: bool,
+) -> Result<u64> {
+    let uploads = &node.uploads;
     store.await_import().await?;
     let _pause = store.pause().await?;
 
@@ -167,7 +209,7 @@ pub(super) async fn import(
         }
 
         // Until the end, this file holds the room that a rollback needs for its own.
-        let earlier = spool(store, uploads)
+        let earlier = spool(node, store)
             .await
             .context("the present data can't be kept for a rollback, so nothing was imported")?;
         uploads.check_room(earlier.size() + backup.size()).context("nothing was imported")?;
@@ -176,7 +218,7 @@ pub(super) async fn import(
         let written = async {
             journal.write(earlier.clone()).await?;
             tracing::info!("an import is replacing the data of {}", store.id);
-            load::overwrite(store, &contents, &parts, None, uploads, backup).await
+            load::overwrite(store, &contents, parts, None, uploads, backup).await
         };
         let written = written.await;
         drop(earlier);
@@ -185,7 +227,7 @@ pub(super) async fn import(
             // The restore point must stay even if this fails, since the import may be committed.
             Ok(count) => Ok(journal.remove().await.map(|()| count)),
             Err(error) => Err(match roll_back(store, &contents, uploads).await {
-                Ok(_) => anyhow!("{error:#}; nothing was imported"),
+                Ok(_) => not_imported(&error),
                 Err(why) => anyhow!(
                     "{error:#}; nothing was imported, but the store serves only once it has its earlier data back: {why:#}"
                 ),
@@ -227,21 +269,23 @@ pub(super) async fn earlier_records(
 }
 
 /// The records of the store, in a temporary file.
-async fn spool(store: &ServedStore, uploads: &Uploads) -> Result<Section> {
-    let (sender, mut lines) = mpsc::channel(QUEUED_LINES);
-    let receive = async {
-        let mut file = uploads.temporary_file()?;
-        while let Some(DataLine::Value(bytes)) = lines.recv().await {
-            file = append(uploads, file, bytes.0).await?;
-        }
-        Ok(Section::of(file)?)
-    };
-    Ok(try_join(dump::dump(store, uploads, Writer::new(sender)), receive).await?.1)
+async fn spool(node: &DataAccess, store: &ServedStore) -> Result<Section> {
+    let uploads = &node.uploads;
+    let mut file = uploads.temporary_file()?;
+    let mut records = bytes_of(node.records(store.clone()));
+    while let Some(bytes) = records.try_next().await.map_err(anyhow::Error::msg)? {
+        file = append(uploads, file, bytes.into()).await?;
+    }
+    Ok(Section::of(file)?)
 }
 
 async fn append(uploads: &Uploads, mut file: File, bytes: Vec<u8>) -> Result<File> {
     uploads.check_room(bytes.len() as u64)?;
     Ok(spawn_blocking(move || file.write_all(&bytes).map(|()| file)).await??)
+}
+
+fn not_imported(error: &anyhow::Error) -> anyhow::Error {
+    anyhow!("{error:#}; nothing was imported")
 }
 
 fn in_doubt(error: &anyhow::Error) -> anyhow::Error {

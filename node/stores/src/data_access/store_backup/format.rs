@@ -213,17 +213,27 @@ impl Section {
     pub(crate) fn records(self) -> BoxStream<'static, Result<(Record, Self)>> {
         let read = |mut rest: Self| -> Result<Option<(Vec<_>, Self)>> {
             let mut records = Vec::new();
-            while rest.size() > 0 && records.len() < RECORDS_PER_READ {
-                let (record, size): (Record, u64) =
-                    rest.line().context("the backup has an invalid record")?;
-                ensure!(size <= rest.size(), "the backup ends within a record");
-                records.push(anyhow::Ok((record, Self { end: rest.start + size, ..rest.clone() })));
-                rest.start += size;
+            while records.len() < RECORDS_PER_READ
+                && let Some(record) = rest.next_record()?
+            {
+                records.push(anyhow::Ok(record));
             }
             Ok((!records.is_empty()).then_some((records, rest)))
         };
         let next = move |rest: Self| async move { spawn_blocking(move || read(rest)).await? };
         stream::try_unfold(self, next).map_ok(stream::iter).try_flatten().boxed()
+    }
+
+    /// The next record with its bytes; `None` at the end.
+    pub(crate) fn next_record(&mut self) -> Result<Option<(Record, Self)>> {
+        if self.size() == 0 {
+            return Ok(None);
+        }
+
+        let (record, size) = self.line().context("the backup has an invalid record")?;
+        let bytes = self.range(0, size).ok().context("the backup ends within a record")?;
+        self.start += size;
+        Ok(Some((record, bytes)))
     }
 
     fn line<T: DeserializeOwned>(&mut self) -> Result<T> {

@@ -152,7 +152,7 @@ pub(super) async fn tables_of(all: &dyn Databases, database: &str) -> Result<Vec
     Ok(tables.rows.into_iter().flatten().collect())
 }
 
-fn query(text: String) -> SqlStatement {
+pub(super) fn query(text: String) -> SqlStatement {
     SqlStatement { text, parameters: Vec::new(), returns_rows: true }
 }
 
@@ -272,7 +272,7 @@ async fn write(
 }
 
 /// Replaces the database `name` with the file in `bytes`, or with an empty one.
-async fn import(
+pub(super) async fn import(
     store: &ServedStore,
     all: &dyn Databases,
     uploads: &Uploads,

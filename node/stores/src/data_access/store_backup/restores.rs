@@ -331,7 +331,7 @@ impl Restorable {
             out.head(&snapshot::head(&store.id, &store.contract)).await?;
             dump::dump(&store, &uploads, out).await.map(|_| None)
         });
-        snapshot::bytes_of(lines)
+        super::bytes_of(lines)
     }
 
     fn points(&self) -> Vec<RestorePoint> {

@@ -6,14 +6,12 @@ use std::io;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::TryStreamExt as _;
 use tempfile::TempDir;
-use tokio::sync::mpsc::Receiver;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::SqlRequest;
 use wattle_contracts::record::Migration;
-use wattle_node_api::DataLine;
 use wattle_node_local::timestamp;
 use wattle_node_providers::sql::exported::Differences;
 use wattle_node_providers::sql::{Databases, exported};
@@ -22,7 +20,7 @@ use super::entries;
 use super::points::Change;
 use crate::data_access::BackgroundDrop;
 use crate::data_access::store_backup::format::{Data, Head, Record, Section, VERSION, Writer};
-use crate::data_access::store_backup::{dump, lines_of};
+use crate::data_access::store_backup::{bytes_of, dump, lines_of};
 
 const SQL_CONTRACT: &str = "wattle:sql";
 
@@ -180,22 +178,6 @@ pub(super) fn head(store: &ComponentId, contract: &str) -> Head {
         taken_at: timestamp::rfc3339(timestamp::now().0),
         origin: None,
     }
-}
-
-/// The bytes of the backup in `lines`. They end with an error unless it is complete.
-pub(super) fn bytes_of(lines: Receiver<DataLine>) -> Data {
-    let next = |mut lines: Receiver<DataLine>| async move {
-        loop {
-            match lines.recv().await {
-                Some(DataLine::Value(bytes)) => return Ok(Some((bytes.0.into(), lines))),
-                Some(DataLine::Done) => return Ok(None),
-                Some(DataLine::Failed(why)) => return Err(why),
-                Some(_) => {}
-                None => return Err("the backup was interrupted".to_owned()),
-            }
-        }
-    };
-    stream::try_unfold(lines, next).boxed()
 }
 
 pub(super) async fn digest_of(mut bytes: Section) -> Result<Digest> {
