@@ -9,7 +9,22 @@ pub mod brokers;
 pub mod contracts;
 #[cfg(feature = "mesh")]
 pub mod mesh;
+#[cfg(feature = "node")]
+pub mod node;
 #[cfg(feature = "runtime")]
 pub mod runtime;
 #[cfg(feature = "sim")]
 pub mod sim;
+
+// The types that `data_lines` expects at the root of its crate, without that crate's HTTP and TLS.
+#[cfg(feature = "node")]
+#[path = "../../node/api/src/types"]
+pub mod api {
+    pub mod data_access;
+    pub mod store_import;
+}
+#[cfg(feature = "node")]
+use api::{
+    data_access::{Base64Bytes, DataLine},
+    store_import::ImportedRows,
+};
