@@ -58,7 +58,7 @@ use crate::ProviderAccess;
 pub struct StoreAdmin {
     state: Arc<NodeState>,
     refresher: Arc<StateRefresher>,
-    providers: Arc<dyn ProviderAccess>,
+    pub(crate) providers: Arc<dyn ProviderAccess>,
     data_dir: DataDir,
     database: Database,
     keyvalue: KeyValueTables,

@@ -31,6 +31,7 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::each_side::MergingStore;
+use wattle_node_providers::pauses::LocalData;
 use wattle_node_storage::state::{
     KeyValueTables, KnownDamage, MergeSnapshot, MergeStep, ProviderFiles,
 };
@@ -45,7 +46,7 @@ use crate::admin::StoreAdmin;
 /// Maximum time between two plans. No event reports damage, or that another version of an app has come into force.
 const PLAN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The same, while a new store waits until the data of a deleted one is set aside.
+/// The same, while a new store waits until the data of a deleted one is set aside, or until an import has ended.
 const BEHIND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps this node's replicas, and merges them with their peers.
@@ -321,6 +322,18 @@ pub async fn run(
                 let known = host.replica(id);
                 if let Some(replica) = known {
                     replica.set_plan(plan);
+                    continue;
+                }
+
+                // The replica would adopt half an import, and others would roll its journal back at any later time.
+                let folder = host.files.of(id);
+                let data = if spec.kind.is_blob_store() {
+                    LocalData::Blobs(&folder)
+                } else {
+                    LocalData::Keys(&host.keyvalue)
+                };
+                if admin.providers.pauses().is_unsettled(id, data) {
+                    interval = BEHIND_INTERVAL;
                     continue;
                 }
                 match LocalReplica::open(&host, instance, spec, plan) {

@@ -34,6 +34,8 @@ during_partition = "each-side"
 contract = "wattle:sql"
 [provider.carts]
 contract = "wasi:keyvalue"
+[provider.offers]
+contract = "wasi:keyvalue"
 "#;
 
 const GOODS: &str =
@@ -97,6 +99,25 @@ impl Shop {
         csv.lines().skip(1).collect::<Vec<_>>().join(" ")
     }
 
+    /// Waits until the first import into `store` writes.
+    async fn is_importing(&self, store: &str) {
+        let line = format!("an import is replacing the data of {store}");
+        tokio::select! {
+            () = self.nodes[0].has_logged(&line) => {}
+            () = self.nodes[1].has_logged(&line) => {}
+        }
+    }
+
+    /// A backup of `store`, once that serves.
+    async fn contents(&self, store: &str) -> String {
+        eventually("the store serves", PATIENCE, async || {
+            let answer = self.store(&format!("backup {store} after")).await;
+            holds(answer.code == Some(0), &answer.stderr)
+        })
+        .await;
+        String::from_utf8_lossy(&self.read("after")).into_owned()
+    }
+
     fn read(&self, file: &str) -> Vec<u8> {
         fs::read(self.mesh.folder().join(file)).unwrap()
     }
@@ -123,6 +144,7 @@ async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_u
     several_databases_need_a_flag(&shop).await;
     keys(&shop).await;
     crashes_are_rolled_back(&mut shop).await;
+    no_replica_adopts_half_an_import(&shop).await;
 }
 
 async fn databases_of_any_layout(shop: &Shop) {
@@ -309,7 +331,9 @@ async fn several_databases_need_a_flag(shop: &Shop) {
         shop.nodes[0].verb(["sql", "shop/several", "--database", "other", script]).await.ok()
     };
     shop.sql("shop/several", "CREATE TABLE t AS SELECT 'saved' AS word").await;
-    in_other("CREATE TABLE gone (a); DROP TABLE gone").await;
+    shop.mesh.write("gone.sql", "CREATE TABLE gone (a);");
+    shop.store("import shop/several gone.sql --database other --create-database").await.ok();
+    in_other("DROP TABLE gone").await;
     shop.store("export shop/several one.backup").await.ok();
     shop.store("import shop/several one.backup --replace").await.ok();
 
@@ -373,11 +397,7 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
         let import =
             shop.nodes[0].command(["store", "import", store, many.to_str().unwrap(), "--replace"]);
         let import = tokio::spawn(run(import));
-        let line = format!("an import is replacing the data of {store}");
-        tokio::select! {
-            () = shop.nodes[0].has_logged(&line) => {}
-            () = shop.nodes[1].has_logged(&line) => {}
-        }
+        shop.is_importing(store).await;
         shop.nodes.iter_mut().for_each(TestNode::kill);
         assert_ne!(import.await.unwrap().code, Some(0));
         for node in &mut shop.nodes {
@@ -394,14 +414,25 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
             .await;
         }
 
-        eventually("the store serves", PATIENCE, async || {
-            let answer = shop.store(&format!("backup {store} after")).await;
-            holds(answer.code == Some(0), &answer.stderr)
-        })
-        .await;
-        let after = String::from_utf8_lossy(&shop.read("after")).into_owned();
+        let after = shop.contents(store).await;
         assert_eq!(after.contains("anna"), is_copied);
         assert_eq!(["earlier", "later"].map(|value| after.matches(value).count()), [3, 0]);
         shop.store(&format!("import {store} few --replace")).await.ok();
     }
+}
+
+async fn no_replica_adopts_half_an_import(shop: &Shop) {
+    shop.nodes[0].verb(["kv", "put", "shop/offers", "tea", "earlier"]).await.ok();
+    shop.mesh.write("many", entries("wasi:keyvalue", 60_000, "later"));
+    let replicate = async {
+        shop.is_importing("shop/offers").await;
+        let manifest = format!("{MANIFEST}replicas = 2\nduring_partition = \"each-side\"\n");
+        shop.nodes[0].apply(&shop.mesh.write("app.toml", &manifest)).await.ok();
+    };
+    let (import, ()) = tokio::join!(shop.store("import shop/offers many --replace"), replicate);
+
+    let after = shop.contents("shop/offers").await;
+    let counts = ["earlier", "later"].map(|value| after.matches(value).count());
+    assert!([[0, 60_000], [1, 0]].contains(&counts), "{counts:?}");
+    assert!(import.code != Some(0) || counts == [0, 60_000]);
 }

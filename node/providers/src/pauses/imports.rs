@@ -67,6 +67,19 @@ impl Pauses {
         }
     }
 
+    /// Whether `store` is paused or half imported now. The latter asks for a rollback.
+    pub fn is_unsettled(&self, store: &ComponentId, data: LocalData<'_>) -> bool {
+        if self.lock_of(store).try_read().is_err() {
+            return true;
+        }
+
+        let has_journal = data.has_import_journal(store);
+        if has_journal {
+            self.rollback_wanted.notify_one();
+        }
+        has_journal
+    }
+
     /// Completes when a request waits for a rollback.
     pub async fn rollback_wanted(&self) {
         self.rollback_wanted.notified().await;

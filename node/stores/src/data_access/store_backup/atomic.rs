@@ -15,14 +15,14 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use futures::{FutureExt as _, TryStreamExt as _};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{ProviderKind, ReplicationMode};
+use wattle_contracts::record::{ProviderKind, ProviderSpec, ReplicationMode};
 use wattle_mesh_core::desired_state::Target;
 use wattle_node_providers::pauses::LocalData;
 use wattle_node_providers::replication::Tenure;
@@ -38,6 +38,9 @@ use crate::replicas::DataPlace;
 /// The bounds on the time between two searches for interrupted imports. A waiting request asks for one.
 const MIN_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SEARCH_INTERVAL: Duration = Duration::from_secs(15);
+
+const STORE_CHANGED: &str =
+    "the store has changed during the upload, so nothing was imported: try again";
 
 /// The means by which an import is atomic.
 pub(super) enum Method {
@@ -78,13 +81,9 @@ impl DataAccess {
                 for app in self.state.published().apps() {
                     for (name, spec) in &app.providers {
                         let id = ComponentId::new(app.name.clone(), name.clone());
-                        // Not through its provider: a store that counts as used has all its files checked.
-                        if spec.kind.is_stateful()
-                            && !spec.kind.is_sql()
-                            && self.store(&id, spec.kind.contract(), Access::Homeless).has_journal()
-                        {
-                            stores.push(self.roll_back_import(id));
-                        }
+                        stores.extend(
+                            self.half_imported(&id, spec).map(|it| self.roll_back_import(it)),
+                        );
                     }
                 }
                 join_all(stores).await;
@@ -94,8 +93,23 @@ impl DataAccess {
         Box::pin(async move { stop.run_until_cancelled(search).await.unwrap_or(()) })
     }
 
-    async fn roll_back_import(&self, id: ComponentId) {
-        let Ok(store) = self.served_store(&id) else { return };
+    /// The store `id`, if it has a journal that this node is to roll back.
+    fn half_imported(&self, id: &ComponentId, spec: &ProviderSpec) -> Option<ServedStore> {
+        // Not through its provider: a store that counts as used has all its files checked.
+        let local = self.store(id, spec.kind.contract(), Access::Homeless);
+        if !spec.kind.is_stateful() || spec.kind.is_sql() || !local.has_journal() {
+            return None;
+        }
+
+        // It has become `each-side` during the import, and gets its replica only after the rollback.
+        let awaits_replica = spec.replication_mode() == Some(ReplicationMode::EachSide)
+            && self.providers.each_side().replica(id).is_none()
+            && !self.providers.replicas().has(id);
+        if awaits_replica { Some(local) } else { self.served_store(id).ok() }
+    }
+
+    async fn roll_back_import(&self, store: ServedStore) {
+        let id = &store.id;
         // An import that is still running has the pause.
         let Ok(_pause) = store.pause().await else { return };
 
@@ -186,7 +200,7 @@ pub(super) async fn import(
         (Some(Method::Journal), _) => {
             import_with_journal(node, store, &parts, backup, replace).await
         }
-        _ => bail!("the store has changed during the upload, so nothing was imported: try again"),
+        _ => bail!(STORE_CHANGED),
     }
 }
 
@@ -200,6 +214,8 @@ async fn import_with_journal(
     let uploads = &node.uploads;
     store.await_import().await?;
     let _pause = store.pause().await?;
+    // Only the pause keeps the store from getting an `each-side` replica.
+    ensure!(matches!(node.import_method(store), Some(Method::Journal)), STORE_CHANGED);
 
     let work = async {
         let contents = store.open().await?;
