@@ -173,17 +173,18 @@ impl Restore {
         let unit = unit(app.as_ref(), store);
         let awaiting = self.at.awaiting_home(store).await?;
         let home = awaiting.as_ref().map(|(node, _)| *node);
-        let StepReply { number: upload, id, is_atomic } = self
-            .step(
-                home,
-                RestoreStep::Begin {
-                    size,
-                    replace: self.replace,
-                    wants_id: true,
-                    wants_atomic: !matches!(atomicity, Atomicity::Unwanted),
-                },
-            )
-            .await?;
+        let StepReply { number: upload, id, is_atomic } = step(
+            &self.at,
+            store,
+            home,
+            RestoreStep::Begin {
+                size,
+                replace: self.replace,
+                wants_id: true,
+                wants_atomic: !matches!(atomicity, Atomicity::Unwanted),
+            },
+        )
+        .await?;
         if let Atomicity::Required { refusal } = atomicity {
             // A store that awaits its backup serves only once it has all of it.
             ensure!(is_atomic || home.is_some(), "{refusal}");
@@ -199,7 +200,9 @@ impl Restore {
         );
         let writing = spinner("writing to the store");
         let entries =
-            self.step(home, RestoreStep::Finish { upload, digest, is_atomic }).await?.number;
+            step(&self.at, store, home, RestoreStep::Finish { upload, digest, is_atomic })
+                .await?
+                .number;
         drop(writing);
         // Only now, so that no app writes to the store while it is empty.
         if let Some((node, instance)) = &awaiting {
@@ -215,38 +218,40 @@ impl Restore {
         let text = format!("restored {store} from {path}: {}\n", amount(entries, unit, size));
         Ok((outcome, text))
     }
+}
 
-    /// Only sends the file, which is not [sealed](seal), to `home` or else the store's node. Returns the id and the digest
-    /// of that upload.
-    pub(super) async fn upload(&self, home: Option<NodeId>) -> Result<(u64, Digest)> {
-        let file = File::open(&self.file)?;
-        let size = file.metadata()?.len();
-        let begin = RestoreStep::Begin {
-            size,
-            replace: self.replace,
-            wants_id: false,
-            wants_atomic: false,
-        };
-        let id = self.step(home, begin).await?.number;
-        let upload = Upload { at: &self.at, store: &self.store, home, id };
-        Ok((id, upload.send(&file, size).await?))
-    }
+/// Sends a backup that is not [sealed](seal) to `home`, or else the store's node. Returns the id and the digest of that upload.
+pub(super) async fn upload(
+    at: &StoreArgs,
+    store: &ComponentId,
+    home: Option<NodeId>,
+    file: &File,
+) -> Result<(u64, Digest)> {
+    let size = file.metadata()?.len();
+    let begin = RestoreStep::Begin { size, replace: true, wants_id: false, wants_atomic: false };
+    let id = step(at, store, home, begin).await?.number;
+    Ok((id, Upload { at, store, home, id }.send(file, size).await?))
+}
 
-    /// Executes `step`, on `home` if that is given.
-    async fn step(&self, home: Option<NodeId>, step: RestoreStep) -> Result<StepReply> {
-        let mut reply = StepReply::default();
-        let mut on_line = |line| {
-            match line {
-                DataLine::Upload(found) | DataLine::Entries(found) => reply.number = found,
-                DataLine::StoreId(found) => reply.id = Some(found),
-                DataLine::Atomic => reply.is_atomic = true,
-                _ => {}
-            }
-            Ok(true)
-        };
-        self.at.ask_at(home, &self.store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
-        Ok(reply)
-    }
+/// Executes `step`, on `home` if that is given.
+async fn step(
+    at: &StoreArgs,
+    store: &ComponentId,
+    home: Option<NodeId>,
+    step: RestoreStep,
+) -> Result<StepReply> {
+    let mut reply = StepReply::default();
+    let mut on_line = |line| {
+        match line {
+            DataLine::Upload(found) | DataLine::Entries(found) => reply.number = found,
+            DataLine::StoreId(found) => reply.id = Some(found),
+            DataLine::Atomic => reply.is_atomic = true,
+            _ => {}
+        }
+        Ok(true)
+    };
+    at.ask_at(home, store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
+    Ok(reply)
 }
 
 /// Writes the backup of `store` to `out`, without its digest. Errors name `file`.

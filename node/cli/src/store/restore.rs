@@ -6,7 +6,6 @@ mod status;
 mod subject;
 mod switch;
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -155,13 +154,13 @@ impl PointRestore {
         instance: &StoreInstance,
         moment: Moment,
     ) -> Result<SiteOutcome> {
-        let folder = tempfile::tempdir().context("can't create a temporary folder")?;
-        let file = folder.path().join("backup");
+        // Without a name, no other user can read it, and an interrupted command leaves nothing behind.
+        let mut file = tempfile::tempfile().context("can't create a temporary file")?;
         let store = &instance.store;
         let past = StoreArgs { moment: Some(moment), ..self.at(instance) };
-        backup::receive(&past, store, &mut File::create(&file)?, &file).await?;
+        backup::receive(&past, store, &mut file, &std::env::temp_dir()).await?;
         // The history of an each-side store has only snapshots.
-        let head = backup::head(&File::open(&file)?);
+        let head = backup::head(&file);
         let taken_at =
             head.and_then(|head| head.get("taken_at")?.as_str()?.parse().ok()).unwrap_or(moment);
 
@@ -173,9 +172,7 @@ impl PointRestore {
                 store.name
             );
         };
-        let restore =
-            backup::Restore { file, store: store.clone(), replace: true, at: self.at(instance) };
-        let (upload, digest) = restore.upload(replica).await?;
+        let (upload, digest) = backup::upload(&self.at(instance), store, replica, &file).await?;
 
         let mut outcome =
             self.ask(instance, replica, PointRequest::PreviewUpload { upload, digest }).await;
