@@ -181,6 +181,8 @@ impl Restores {
                 .filter(|point| {
                     !has_withdrawn(order, &point.files, declared)
                         && has_withdrawn(order, &point.files_after, declared)
+// Before the reinstatement of an earlier version, the data lacked more than these files.
+&& point.subject.as_ref().is_none_or(|files| has_withdrawn(order, files, declared))
                 })
                 .max_by_key(|point| point.id),
             RestoreAction::Reinstate if count(applied) < order.files.len() => {
@@ -382,7 +384,7 @@ fn supersedes(later: &RestoreOrder, order: &RestoreOrder) -> bool {
     later.id > order.id && (later.has_subject_of(order) || undoes_more)
 }
 
-/// Whether `order` withdraws a version whose predecessor is withdrawn too, by another of the `given` orders. That one then
+/// Whether `order` withdraws a version whose predecessor was withdrawn later, by another of the `given` orders. That one then
 /// counts for both, so its correction may keep the files of this one.
 fn is_included(order: &RestoreOrder, given: &[&RestoreOrder]) -> bool {
     let is_reinstated = |wider: &RestoreOrder| {
@@ -391,6 +393,7 @@ fn is_included(order: &RestoreOrder, given: &[&RestoreOrder]) -> bool {
     order.action == RestoreAction::Withdraw
         && given.iter().any(|wider| {
             wider.action == RestoreAction::Withdraw
+                && wider.id > order.id
                 && wider.successors.contains(&order.version)
                 && !is_reinstated(wider)
         })

@@ -1,7 +1,7 @@
 //! The description of a restore point, and the time for which it is kept.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,9 @@ const KEEP_UPLOAD: Duration = Duration::from_secs(3600);
 
 /// Maximum number of a store's points with the same cause. So restores never displace the point of a migration.
 const MAX_POINTS: usize = 5;
+
+/// Resolution of the time at which a database has applied a migration.
+const APPLIED_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// A snapshot of a store from just before a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,8 @@ pub struct RestorePoint {
     pub unfinished: Option<Digest>,
     /// The id of the point to which the change has returned, if it is the undo of a restore.
     pub returns_to: Option<u64>,
+    /// The files of the order that has made the change, if one has.
+    pub subject: Option<BTreeMap<String, String>>,
     /// The reason why it has no backup. The change was made all the same, so no older point may stand in for it.
     pub failure: Option<String>,
 }
@@ -92,6 +97,37 @@ impl RestorePoint {
             point.returns_to.is_none() && point.cause != PointCause::Partial
         });
         all
+    }
+
+    /// The `points` of one store, without those of migrations that have run on other data than the present. A restore to a
+    /// time, or of a file, may bring back the result of any run. `applied` has the time of each migration in that data, by path.
+    pub fn without_other_runs(
+        points: &[Self],
+        applied: &BTreeMap<String, UnixMillis>,
+    ) -> Vec<Self> {
+        let mut others = BTreeSet::new();
+        for (path, at) in applied {
+            // A run lies between the last restore and its own point.
+            let is_possible = |run: &&Self| {
+                let earlier = points.iter().filter(|one| {
+                    one.id < run.id && matches!(one.cause, PointCause::Restore | PointCause::Order)
+                });
+                let restore = earlier.max_by_key(|one| one.id);
+                *at <= run.taken_at
+                    && restore.is_none_or(|one| one.taken_at < at.plus(APPLIED_RESOLUTION))
+            };
+            let runs = points.iter().filter(|one| {
+                one.cause == PointCause::Migration
+                    && one.files_after.contains_key(path)
+                    && !one.files.contains_key(path)
+            });
+            let (possible, impossible): (Vec<_>, Vec<_>) = runs.partition(is_possible);
+            // Otherwise the times prove nothing: a clock was set, or the data is from elsewhere.
+            if !possible.is_empty() {
+                others.extend(impossible.iter().map(|run| run.id));
+            }
+        }
+        points.iter().filter(|one| !others.contains(&one.id)).cloned().collect()
     }
 
     /// The cause of the point that follows `points`, if data that `source` identifies replaces the store for this `cause`.
@@ -177,8 +213,28 @@ impl RestorePoint {
         if self.cause == PointCause::Upload {
             return !newer.is_empty() || self.taken_at.plus(KEEP_UPLOAD) < now;
         }
-        (newer.len() >= MAX_POINTS && !self.encloses_migration(all))
-            || (!has_open_order && self.taken_at.plus(KEEP) < now)
+        let is_displaced = match self.cause {
+            PointCause::Migration => self.is_displaced_run(all, &newer),
+            _ => newer.len() >= MAX_POINTS && !self.encloses_migration(all),
+        };
+        is_displaced || (!has_open_order && self.taken_at.plus(KEEP) < now)
+    }
+
+    /// Whether the `newer` points of migrations displace this one. The runs that lead to one schema count as one, and are
+    /// limited among themselves, except for the first and that of the present data.
+    fn is_displaced_run(&self, all: &[Self], newer: &[&Self]) -> bool {
+        let is_alike = |one: &&Self| {
+            one.instance == self.instance
+                && one.cause == self.cause
+                && one.files_after == self.files_after
+        };
+        let (reruns, others): (Vec<_>, Vec<_>) = newer.iter().copied().partition(is_alike);
+        let schemas: BTreeSet<_> = others.iter().map(|one| &one.files_after).collect();
+
+        let first = all.iter().filter(is_alike).min_by_key(|one| one.id);
+        let present = Self::ancestors(all, &self.instance).into_iter().find(is_alike);
+        let is_spared = first.into_iter().chain(present).any(|one| one.id == self.id);
+        schemas.len() >= MAX_POINTS || (reruns.len() >= MAX_POINTS && !is_spared)
     }
 
     /// Whether it belongs to a restore or its undo with a migration in between, whose point would otherwise pass for an ancestor.

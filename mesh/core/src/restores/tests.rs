@@ -75,6 +75,7 @@ fn point(id: u64, cause: PointCause, before: &[&str], after: &[&str]) -> Restore
         size: 0,
         unfinished: None,
         returns_to: None,
+        subject: None,
         failure: None,
     }
 }
@@ -453,4 +454,61 @@ fn only_withdrawn_code_stops_before_its_replacement_and_only_once_its_data_goes(
     );
     assert_eq!(stops(&revert, &revert, RestoreState::Restored), []);
     assert_eq!(stops(&revert, &with_code(reverted(), 3), RestoreState::Restored), []);
+}
+
+#[test]
+fn the_reruns_of_a_migration_displace_only_each_other() {
+    let mut points = vec![
+        point(1, PointCause::Migration, &[], &["1"]),
+        point(2, PointCause::Migration, &["1"], &["1", "2"]),
+    ];
+    for id in [10, 20, 30, 40, 50, 60] {
+        points.push(point(id, PointCause::Restore, &[], &[]));
+        points.push(point(id + 1, PointCause::Migration, &["1"], &["1", "2"]));
+        points.push(RestorePoint {
+            returns_to: Some(id),
+            ..point(id + 2, PointCause::Restore, &[], &[])
+        });
+    }
+    let obsolete = points.iter().filter(|one| one.is_obsolete(&points, UnixMillis(99), false));
+    assert_eq!(obsolete.map(|one| one.id).collect::<Vec<_>>(), [11]);
+}
+
+#[test]
+fn the_data_tells_which_run_of_a_migration_it_descends_from() {
+    let points = [
+        point(1_500, PointCause::Migration, &[], &["2"]),
+        point(5_100, PointCause::Restore, &["2"], &[]),
+        point(5_500, PointCause::Migration, &[], &["2"]),
+        point(9_000, PointCause::Restore, &["2"], &["2"]),
+    ];
+    let order = order(1, RestoreAction::Withdraw, named(&["2"]));
+    for (applied, expected) in [(1_000, 1_500), (5_000, 5_500), (99_000, 5_500)] {
+        let own =
+            RestorePoint::without_other_runs(&points, &[("2".into(), UnixMillis(applied))].into());
+        let found =
+            Restores::default().target(&order, &instance(), (&order.files, &reverted()), &own);
+        assert_eq!(found.unwrap().id, expected);
+    }
+}
+
+#[test]
+fn the_point_of_a_reinstatement_counts_only_for_the_reinstated_version() {
+    let subject = Some(named(&["2"]));
+    let points = [
+        point(1, PointCause::Migration, &[], &["2"]),
+        point(2, PointCause::Migration, &["2"], &["2", "3"]),
+        RestorePoint { subject: subject.clone(), ..point(3, PointCause::Order, &["2", "3"], &[]) },
+        RestorePoint { subject, ..point(4, PointCause::Order, &[], &["2", "3"]) },
+    ];
+    for (file, expected) in [("2", 4), ("3", 2)] {
+        let order = order(9, RestoreAction::Withdraw, named(&[file]));
+        let found = Restores::default().target(
+            &order,
+            &instance(),
+            (&named(&["2", "3"]), &reverted()),
+            &points,
+        );
+        assert_eq!(found.unwrap().id, expected);
+    }
 }

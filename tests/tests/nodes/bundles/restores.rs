@@ -307,6 +307,9 @@ async fn a_ship_restores_only_for_a_version_that_can_start_and_never_keeps_the_w
     prints(ship, "status guestbook", "keeps its data, because the next version can't start").await;
     has(ship, &[("bo", 1), ("Anna", 0), ("anna", 0)]).await;
 
+    let early = restore(ship, "--site ship --before-version 3 --undo --yes").await.refused();
+    assert!(early.contains(&format!("{confirm} --undo")), "{early}");
+
     // A correction has the withdrawn code and the unchanged third file, and fails only on the restored data.
     deploy(&gap, &[INIT, UNIQUE, DOUBLE], "").await.ok();
     let remedy = "app revert guestbook 1 --only cell=ship";

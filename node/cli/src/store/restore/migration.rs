@@ -174,6 +174,7 @@ impl PointRestore {
         ensure!(!self.instances.is_empty(), "`{}` has no site yet", self.scope.store);
         let named = orders.named()?.clone();
         let version = version_for(&self.history, &named)?;
+        self.check_predecessors(&orders)?;
         if let Some(to) = version {
             self.check_revert(&orders, to).await?;
         }
@@ -211,6 +212,32 @@ impl PointRestore {
         self.declare(&orders).await?;
 
         self.follow(&named, version, &mut sites).await
+    }
+
+    /// Refuses to reinstate data that has the migrations of an earlier version, which are still withdrawn at its site.
+    fn check_predecessors(&self, orders: &Orders) -> Result<()> {
+        let reinstated =
+            orders.addressed().filter(|(order, _)| order.action == RestoreAction::Reinstate);
+        for (order, instance) in reinstated {
+            let earlier = self.restores.standing(instance).into_iter().find(|one| {
+                one.action == RestoreAction::Withdraw
+                    && one.successors.contains(&order.version)
+                    && !one.has_subject_of(order)
+            });
+            if let Some(earlier) = earlier {
+                let site = self.scope.site.clone().or(earlier.site.clone());
+                bail!(
+                    "nothing was changed, because version {} builds on {}, which is withdrawn too. First run: {} --undo",
+                    order.version,
+                    earlier.paths(),
+                    withdrawal(
+                        &StoreInstance { store: earlier.store.clone(), site },
+                        earlier.version
+                    )
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Fails if version `to` would be refused once the `orders` are in force, as after a correction of its migrations.

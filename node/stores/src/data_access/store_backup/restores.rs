@@ -23,6 +23,7 @@ use wattle_contracts::record::{
     RestoreOrder, RestorePreview, RestoreState, StoreEventKind, StoreInstance,
 };
 use wattle_contracts::store_identity::Incarnation;
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::restores::{PointCause, RestorePoint, Restores};
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{DataLine, PointRequest};
@@ -151,7 +152,7 @@ impl Restorable {
         match request {
             PointRequest::Confirm { token, .. } if token == comparison.preview.token => {
                 match self.pause(comparison).await? {
-                    Ok(paused) => self.replace(paused, PointCause::Restore).await,
+                    Ok(paused) => self.replace(paused, None).await,
                     Err(state) => Ok(state),
                 }
             }
@@ -168,7 +169,9 @@ impl Restorable {
         // This needs no room on the disk, unlike a snapshot.
         let applied = self.migrations().await?;
         let declared = newest_version(self.node.state.mesh_started()?, &order.store.app);
-        match restores.target(order, &self.instance, (&applied, &declared), &self.points()) {
+        let points =
+            RestorePoint::without_other_runs(&self.points(), &self.migration_times().await?);
+        match restores.target(order, &self.instance, (&applied, &declared), &points) {
             Ok(point) => self.compare(point).await.map(Ok),
             Err(state) => Ok(Err(state)),
         }
@@ -206,10 +209,14 @@ impl Restorable {
     }
 
     /// Keeps the present data as a point, and replaces it. After an error, nothing was changed.
-    async fn replace(&self, paused: PausedStore<'_>, cause: PointCause) -> Result<RestoreState> {
+    async fn replace(
+        &self,
+        paused: PausedStore<'_>,
+        order: Option<&RestoreOrder>,
+    ) -> Result<RestoreState> {
         let PausedStore { contents, databases: names, writers: held, last, comparison } = paused;
         let Comparison { preview, target, .. } = comparison;
-        let is_ordered = cause == PointCause::Order;
+        let cause = if order.is_some() { PointCause::Order } else { PointCause::Restore };
         let is_undo = cause == PointCause::Restore
             && self.points().iter().any(|one| one.id == preview.point && one.cause == cause);
         let cause = RestorePoint::next_cause(
@@ -226,6 +233,7 @@ impl Restorable {
             files: last.migrations.clone(),
             files_after: target.migrations.clone(),
             data_after: (!reinstates).then_some(target.fingerprint),
+            subject: order.map(|order| order.files.clone()),
             returns_to: is_undo.then_some(preview.point),
             unfinished: (!is_one_transaction).then_some(target.fingerprint),
             ..Change::new(&self.instance, self.incarnation, cause)
@@ -236,7 +244,7 @@ impl Restorable {
             kept.context("the present data can't be kept for an undo, so nothing was restored")?;
 
         let outdated = match &contents {
-            Contents::Databases(all) if is_ordered && !reinstates => Some(Arc::clone(all)),
+            Contents::Databases(all) if order.is_some() && !reinstates => Some(Arc::clone(all)),
             _ => None,
         };
         let uploads = &self.node.uploads;
@@ -323,6 +331,16 @@ impl Restorable {
         }
     }
 
+    /// The times at which the store's data got its migrations, by path.
+    async fn migration_times(&self) -> Result<BTreeMap<String, UnixMillis>> {
+        let Contents::Databases(all) = self.store.open().await? else { return Ok(BTreeMap::new()) };
+        let millis = list_migrations(&*all, "strftime('%s000', applied_at)").await?;
+        Ok(millis
+            .into_iter()
+            .filter_map(|(path, at)| Some((path, UnixMillis(at.parse().ok()?))))
+            .collect())
+    }
+
     fn backup(&self) -> Data {
         let store = Arc::clone(&self.store);
         let uploads = Arc::clone(&self.node.uploads);
@@ -354,9 +372,17 @@ fn databases_of(contents: &Contents) -> Result<BTreeSet<String>> {
 
 /// The checksums of the migrations that `all` databases have committed, by path.
 async fn applied_migrations(all: &dyn Databases) -> Result<BTreeMap<String, String>> {
+    list_migrations(all, "checksum").await
+}
+
+/// The text of the SQL `expression` for each of those migrations, by path.
+async fn list_migrations(
+    all: &dyn Databases,
+    expression: &str,
+) -> Result<BTreeMap<String, String>> {
     let mut applied = BTreeMap::new();
     for database in names_of(all)? {
-        let text = "SELECT file, checksum FROM wattle_migrations".into();
+        let text = format!("SELECT file, {expression} FROM wattle_migrations");
         let list = SqlStatement { text, parameters: Vec::new(), returns_rows: true };
         let rows = match all.run(&database, list).await {
             Ok(SqlReply::Rows(found)) => found.rows,
@@ -364,8 +390,8 @@ async fn applied_migrations(all: &dyn Databases) -> Result<BTreeMap<String, Stri
             _ => Vec::new(),
         };
         for row in rows {
-            if let [SqlValue::Text(path), SqlValue::Text(checksum)] = row.as_slice() {
-                applied.insert(path.clone(), checksum.clone());
+            if let [SqlValue::Text(path), SqlValue::Text(value)] = row.as_slice() {
+                applied.insert(path.clone(), value.clone());
             }
         }
     }

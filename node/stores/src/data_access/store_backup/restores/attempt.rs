@@ -10,7 +10,7 @@ use wattle_contracts::record::{
     RestoreOrder, RestoreReport, RestoreReports, RestoreState, StoreInstance,
 };
 use wattle_mesh_core::restores::{
-    PointCause, Readiness, RestoreGroup, Restores, Startability, fits, may_discard,
+    Readiness, RestoreGroup, Restores, Startability, fits, may_discard,
 };
 use wattle_mesh_core::rollout::site_label;
 use wattle_mesh_net::Mesh;
@@ -127,7 +127,7 @@ impl<'a> Attempt<'a> {
                 operator: None,
                 from: None,
             });
-            let state = store.replace(paused, PointCause::Order).await?;
+            let state = store.replace(paused, Some(order)).await?;
             self.states.insert(instance.clone(), state);
         }
         Ok(())

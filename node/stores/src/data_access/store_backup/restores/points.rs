@@ -58,6 +58,7 @@ pub(super) struct Change {
     pub(super) data_after: Option<Digest>,
     pub(super) unfinished: Option<Digest>,
     pub(super) returns_to: Option<u64>,
+    pub(super) subject: Option<BTreeMap<String, String>>,
     pub(super) failure: Option<String>,
 }
 
@@ -76,6 +77,7 @@ impl Change {
             data_after: None,
             unfinished: None,
             returns_to: None,
+            subject: None,
             failure: None,
         }
     }
@@ -295,6 +297,7 @@ impl RestorePoints {
             data_after,
             unfinished,
             returns_to,
+            subject,
             failure,
         } = change;
         let id = self.all().iter().map(|one| one.id.saturating_add(1)).fold(taken_at.0, u64::max);
@@ -311,6 +314,7 @@ impl RestorePoints {
             size,
             unfinished,
             returns_to,
+            subject,
             failure,
         }
     }
