@@ -215,7 +215,11 @@ impl RestorePoint {
         }
         let is_displaced = match self.cause {
             PointCause::Migration => self.is_displaced_run(all, &newer),
-            _ => newer.len() >= MAX_POINTS && !self.encloses_migration(all),
+            _ => {
+                newer.len() >= MAX_POINTS
+                    && !self.encloses_migration(all)
+                    && !self.precedes_migration(all)
+            }
         };
         is_displaced || (!has_open_order && self.taken_at.plus(KEEP) < now)
     }
@@ -235,6 +239,12 @@ impl RestorePoint {
         let present = Self::ancestors(all, &self.instance).into_iter().find(is_alike);
         let is_spared = first.into_iter().chain(present).any(|one| one.id == self.id);
         schemas.len() >= MAX_POINTS || (reruns.len() >= MAX_POINTS && !is_spared)
+    }
+
+    /// Whether migrations have run on the data that replaced it. Without it, they would pass for a retry of an earlier run.
+    fn precedes_migration(&self, all: &[Self]) -> bool {
+        let later = all.iter().filter(|one| one.instance == self.instance && one.id > self.id);
+        later.min_by_key(|one| one.id).is_some_and(|next| next.cause == PointCause::Migration)
     }
 
     /// Whether it belongs to a restore or its undo with a migration in between, whose point would otherwise pass for an ancestor.

@@ -476,12 +476,14 @@ fn the_reruns_of_a_migration_displace_only_each_other() {
 
 #[test]
 fn the_data_tells_which_run_of_a_migration_it_descends_from() {
-    let points = [
+    let mut points = vec![
         point(1_500, PointCause::Migration, &[], &["2"]),
         point(5_100, PointCause::Restore, &["2"], &[]),
         point(5_500, PointCause::Migration, &[], &["2"]),
-        point(9_000, PointCause::Restore, &["2"], &["2"]),
     ];
+    points.extend((9_000..9_005).map(|id| point(id, PointCause::Restore, &["2"], &["2"])));
+    assert!(points.iter().all(|one| !one.is_obsolete(&points, UnixMillis(9_999), false)));
+
     let order = order(1, RestoreAction::Withdraw, named(&["2"]));
     for (applied, expected) in [(1_000, 1_500), (5_000, 5_500), (99_000, 5_500)] {
         let own =
