@@ -24,7 +24,7 @@ pub use self::faults::Faults;
 pub use self::moment::{MomentSearch, Period, Unrestorable};
 pub use self::name::{RunId, SegmentName};
 pub use self::search::{SourceReport, SourceRole, SourceSearch, Urgency};
-pub use self::stamp::{EffectStamp, MARK, without_stamps};
+pub use self::stamp::{EffectStamp, HISTORY_MARK, MARK, is_mark, without_stamps};
 use crate::desired_state::DesiredState;
 
 /// The reason why a node follows a store.

@@ -16,6 +16,9 @@ const TAG: u8 = 255;
 /// An effect that changes nothing, and only gives the state a [`Point`]. It is always stamped.
 pub const MARK: &[u8] = &[TAG];
 
+/// The mark with which the base of a history begins. Only the journal tells it from a [`MARK`].
+pub const HISTORY_MARK: &[u8] = &[TAG, TAG];
+
 /// The origin of an effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EffectStamp {
@@ -59,12 +62,17 @@ impl Change {
     }
 }
 
+/// Whether `effect` is a [`MARK`] or a [`HISTORY_MARK`].
+pub fn is_mark(effect: &[u8]) -> bool {
+    effect == MARK || effect == HISTORY_MARK
+}
+
 /// The effects of a log as the store's service has proposed them.
 pub fn without_stamps(mut effects: Vec<(u64, Bytes)>) -> Vec<(u64, Bytes)> {
     effects.retain_mut(|(_, effect)| {
         let Some((_, bare)) = EffectStamp::split(effect.clone()) else { return true };
         *effect = bare;
-        *effect != MARK
+        !is_mark(effect)
     });
     effects
 }

@@ -26,6 +26,7 @@ pub enum Holder {
 pub struct Packer {
     host: Arc<FollowerHost>,
     instance: StoreInstance,
+    purpose: Purpose,
     /// The next request; `None` at the end.
     want: Option<Want>,
     reached: Option<(Point, SourceRole)>,
@@ -78,16 +79,22 @@ impl FollowerHost {
             && (purpose != Purpose::OfficeCopy || replicas.feeds_office(instance))
     }
 
-    /// The states at which the last `count` bases of `instance` were begun on any of its replicas, the oldest first.
+    /// The states at which the last `count` bases of the history of `instance` were begun on any replica, the oldest first.
     pub async fn last_bases(&self, instance: &StoreInstance, count: usize) -> Result<Vec<Point>> {
         Box::pin(self.data.providers.replicas().last_marks(instance, count)).await
     }
 
     /// Begins to read the changes of `instance` after `place`, or all its data.
-    pub fn packer(self: &Arc<Self>, instance: &StoreInstance, place: Option<Progress>) -> Packer {
+    pub fn packer(
+        self: &Arc<Self>,
+        instance: &StoreInstance,
+        purpose: Purpose,
+        place: Option<Progress>,
+    ) -> Packer {
         Packer {
             host: Arc::clone(self),
             instance: instance.clone(),
+            purpose,
             want: Some(place.map_or(Want::Base, Want::After)),
             reached: None,
         }
@@ -100,7 +107,8 @@ impl Packer {
         let Some(want) = self.want.take() else { return Ok(None) };
         let replicas = self.host.data.providers.replicas();
         let answer =
-            Box::pin(replicas.feed(&self.instance, want, true, LOCAL_SEGMENT_BYTES)).await?;
+            Box::pin(replicas.feed(&self.instance, self.purpose, want, true, LOCAL_SEGMENT_BYTES))
+                .await?;
         let Some(segment) = answer.segment else { return Ok(None) };
         let Some(end) = segment.end() else { return Ok(None) };
 

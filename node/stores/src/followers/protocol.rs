@@ -154,7 +154,7 @@ impl FollowerHost {
         let replicas = self.data.providers.replicas();
         if replicas.source_role(instance).is_some() {
             return replicas
-                .feed(instance, pull.want.clone(), pull.confirmation.is_some(), size)
+                .feed(instance, pull.purpose, pull.want.clone(), pull.confirmation.is_some(), size)
                 .await
                 .map(Some);
         }

@@ -11,7 +11,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::consensus::{Standing, Work};
 use wattle_mesh_core::following::{
-    Change, Content, MARK, Point, Progress, Purpose, Segment, SourceRole,
+    Change, Content, HISTORY_MARK, MARK, Point, Progress, Purpose, Segment, SourceRole,
 };
 use wattle_node_local::timestamp;
 use wattle_node_providers::replication::{Deposed, Pending, Piece, Tenure};
@@ -58,6 +58,7 @@ impl ReplicaHost {
     pub(crate) async fn feed(
         &self,
         instance: &StoreInstance,
+        purpose: Purpose,
         want: Want,
         confirms: bool,
         size: usize,
@@ -70,8 +71,10 @@ impl ReplicaHost {
             let epoch = self.journal(&group).await.end().map(|end| end.stamp.epoch);
             let current =
                 group.with(|shared| shared.status.as_ref().map(|it| it.lineage.generation));
-            if epoch != current || matches!(want, Want::Base) {
-                await_applied(&group, tenure, tenure.propose(MARK.into())).await?;
+            let is_base = matches!(want, Want::Base);
+            if epoch != current || is_base {
+                let mark = if is_base && purpose == Purpose::History { HISTORY_MARK } else { MARK };
+                await_applied(&group, tenure, tenure.propose(mark.into())).await?;
             }
             if confirms {
                 until = tenure.time().own().0.saturating_sub(1);
@@ -112,7 +115,7 @@ impl ReplicaHost {
         Ok(answer)
     }
 
-    /// The last `count` marks in the journal of `instance`, the oldest first. Each base begins with one.
+    /// The last `count` points of a [`HISTORY_MARK`] in the journal of `instance`, the oldest first.
     pub(crate) async fn last_marks(
         &self,
         instance: &StoreInstance,
@@ -128,7 +131,7 @@ impl ReplicaHost {
             let frames = journal.with(move |it| it.frames_after(index, SEARCH_BYTES)).await?;
             index = frames.last().map_or(end, |(_, change)| change.point.index);
 
-            let found = frames.iter().filter(|(_, change)| change.effect.is_empty());
+            let found = frames.iter().filter(|(_, change)| change.effect == HISTORY_MARK);
             marks.extend(found.map(|(_, change)| change.point));
             marks.drain(..marks.len().saturating_sub(count));
         }

@@ -19,7 +19,7 @@ use bytes::{Buf as _, BufMut as _};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
-use wattle_mesh_core::following::{Change, Point};
+use wattle_mesh_core::following::{Change, Point, is_mark};
 use wattle_node_local::data_dir::{make_private_folder, open_private, replace_file};
 use wattle_node_storage::state::Reserve;
 use xxhash_rust::xxh3::xxh3_64;
@@ -178,9 +178,12 @@ impl Journal {
         }
 
         let mut changes: Vec<Change> = Vec::new();
-        for (previous, change) in self.frames_after(point.index, size)? {
+        for (previous, mut change) in self.frames_after(point.index, size)? {
             if previous != Some(changes.last().map_or(point, |last| last.point)) {
                 break;
+            }
+            if is_mark(&change.effect) {
+                change.effect.clear();
             }
             changes.push(change);
         }

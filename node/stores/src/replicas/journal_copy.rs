@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::{Body, Message};
 use wattle_contracts::wire;
 use wattle_mesh_core::consensus::{Standing, Worked};
-use wattle_mesh_core::following::Point;
+use wattle_mesh_core::following::{Change, Point};
 
 use super::ReplicaHost;
 use super::group::Group;
@@ -45,14 +45,15 @@ impl ReplicaHost {
         standing: &Standing,
         message: &mut Message,
     ) {
-        // A tiebreaker is at the end of a line, and replaces no replica.
         if let Standing::Copying { base, .. } = standing
             && let Body::Piece { cursor, next: next @ None, .. } = &mut message.body
             && !cursor.starts_with(TAG)
-            && group.name.storage == group.name.store
             && self.is_followed(group)
         {
-            *next = encode(&JournalCursor { after: 0, base: base.position.index }).ok();
+            // A tiebreaker is at the end of a line, and replaces no replica. It needs only the point of its data.
+            let base = base.position.index;
+            let after = if group.name.storage == group.name.store { 0 } else { base };
+            *next = encode(&JournalCursor { after, base }).ok();
         }
     }
 }
@@ -93,7 +94,10 @@ impl JournalCursor {
 
         // The last change that was sent proves nothing, since the next may be in a damaged file.
         let point = later.first().map_or(journal.end(), |(previous, _)| *previous);
-        Ok(JournalPiece::End { base, point: point.filter(|_| applied >= base) })
+        Ok(JournalPiece::End {
+            base,
+            point: point.filter(|it| applied >= base && it.index <= base),
+        })
     }
 
     /// The cursor after `piece`; `None` at the end.
@@ -114,10 +118,15 @@ impl JournalPiece {
     pub(super) fn write(self, journal: &mut Journal) -> io::Result<()> {
         match self {
             Self::Frames { after, frames } => journal.replace_after(after, frames),
-            Self::End { base, point } if point.is_some() && point == journal.end() => {
+            Self::End { base, point: Some(point) } => {
+                if journal.end() != Some(point) {
+                    // Nothing leads to this frame, so no follower gets it. It links the next change to `point`.
+                    let start = Change { point, effect: Bytes::new() };
+                    journal.replace_after(0, vec![(None, start)])?;
+                }
                 journal.note_base(base)
             }
-            Self::End { .. } => journal.clear(),
+            Self::End { point: None, .. } => journal.clear(),
         }
     }
 }

@@ -19,7 +19,7 @@ use wattle_mesh_core::consensus::{
     Cause, Choice, DiskWrite, Output, Replica, TakeOverError, Timeline, Work,
 };
 use wattle_mesh_core::drain::handover_patience;
-use wattle_mesh_core::following::{EffectStamp, MARK};
+use wattle_mesh_core::following::{EffectStamp, is_mark};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::WallClock;
 use wattle_node_providers::replication::{Machine, Request, Tenure};
@@ -290,7 +290,7 @@ impl<'a> Task<'a> {
             replica.note_rewrite(now);
         }
         match effect {
-            Some(effect) if effect == MARK || self.host.is_followed(self.group) => {
+            Some(effect) if is_mark(&effect) || self.host.is_followed(self.group) => {
                 let epoch = replica.meta().lineage.generation;
                 let stamp = EffectStamp {
                     tenure: leading.id,

@@ -160,6 +160,19 @@ async fn each_change_crosses_the_gap_once_and_a_lost_archive_is_replaced() {
     assert!(size_of_shop(&gap).await > 600_000);
     assert!(!office.verb(["store", "history", SHOP]).await.ok().contains("GAP"));
 
+    // A new history gets the data, without the changes that the office's copy has had.
+    let with_history =
+        manifest.replace("replicas = 1", "replicas = 1\nhistory = { on = { cell = \"hq\" } }");
+    gap.trip().await;
+    for _ in 0..2 {
+        ship.verb(["sql", STOCK, "UPDATE goods SET photo = randomblob(1000)"]).await.ok();
+    }
+    office.apply(&ManifestText::new(with_history).write(mesh, "app.toml").await).await.ok();
+    let (at_ship, _) = gap.trip().await;
+    assert!(bytes(&at_ship["packed"][0]) < 1_500_000, "{at_ship}");
+    office.verb(["store", "history", STOCK, "--verify"]).await.ok();
+    office.apply(&ManifestText::new(manifest.clone()).write(mesh, "app.toml").await).await.ok();
+
     // One bundle of the renamed site brings a deletion, and the next store of that name.
     office.verb(["site", "rename", "ship", "Aurora", "--yes"]).await.ok();
     gap.trip().await;

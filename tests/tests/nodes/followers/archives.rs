@@ -62,6 +62,37 @@ async fn a_store_that_has_moved_without_contact_is_restored_to_before_and_after_
 }
 
 #[tokio::test]
+async fn a_new_tiebreaker_gives_the_history_the_last_sale_of_a_lost_site() {
+    let mesh = TestMesh::new().await;
+    let manifest = format!("{CHAIN}replicas = 2\ntiebreaker = {{ cell = \"cloud\" }}\n");
+    let [mut keeper, mut till] =
+        chain(&mesh, office(&mesh, "office"), ManifestText::new(manifest)).await;
+    verified(&keeper, SHOP, 1).await;
+    let tiebreaker = mesh.node("tiebreaker").label("cell", "cloud").start().await;
+    let has_caught_up = async || {
+        let rows: Vec<Value> = till.verb(["store", "ls", "--json"]).await.json();
+        holds(rows.iter().any(|row| row["role"] == "tiebreaker" && row["lag"] == 0), rows)
+    };
+    eventually("the tiebreaker has its copy", PATIENCE, has_caught_up).await;
+    keeper.stop(PATIENCE).await;
+
+    sell(&till, 1, 10).await;
+    let time = now().await;
+    sell(&till, 2, LARGE).await;
+    eventually("the tiebreaker has applied the sales", PATIENCE, async || {
+        let files = files_in(&tiebreaker.data().join("followers/journals"));
+        let is_large = |file: &PathBuf| file.metadata().is_ok_and(|it| it.len() > LARGE as u64);
+        holds(files.iter().any(is_large), files)
+    })
+    .await;
+    till.stop(PATIENCE).await;
+
+    keeper.restart().await;
+    let query = ["sql", SHOP, "--site", "north", "--csv", "--at", &time, SALES];
+    assert_eq!(until_ok(&keeper, &query).await, "ids\n1\n");
+}
+
+#[tokio::test]
 async fn a_lost_segment_is_named_and_is_fetched_again_while_the_site_has_it() {
     let mesh = TestMesh::new().await;
     let [keeper, mut till] = chain(&mesh, office(&mesh, "office"), ManifestText::new(CHAIN)).await;

@@ -108,15 +108,11 @@ impl Packing {
         if self.purpose != Purpose::History {
             return Ok(Vec::new());
         }
-
-        // The journal does not tell them from those of the office's copy.
-        let has_other = !self.renews_copy && self.carrier.copied_contract(&self.instance).is_ok();
-        let per_bundle = 1 + usize::from(has_other);
-        self.carrier.host.last_bases(&self.instance, per_bundle * UNANSWERED_BASES).await
+        self.carrier.host.last_bases(&self.instance, UNANSWERED_BASES).await
     }
 
     fn packer(&self, progress: Option<Progress>) -> Packer {
-        self.carrier.host.packer(&self.instance, progress)
+        self.carrier.host.packer(&self.instance, self.purpose, progress)
     }
 
     /// Sends the segments of `packer`, and returns [`Packer::reached`].
