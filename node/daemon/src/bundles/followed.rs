@@ -10,6 +10,7 @@ mod segment_cargo;
 mod snapshot;
 mod take;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -69,8 +70,14 @@ struct Preface {
 
 /// The data that a follower at the other end has, and so the kind of section that continues it.
 enum Place {
-    /// Its place in the log, and the size of the changes beyond which all data is sent instead.
-    Log { progress: Option<Progress>, max_bytes: Option<u64> },
+    /// Its place in the log.
+    Log {
+        progress: Option<Progress>,
+        /// The size of the changes beyond which all data is sent instead.
+        max_bytes: Option<u64>,
+        /// A state up to which none of the bases is of use to it.
+        refused: Option<Point>,
+    },
     /// The tag of its last snapshot.
     Snapshot(Option<u64>),
 }
@@ -83,6 +90,8 @@ pub(crate) struct Carrier {
     folder: PathBuf,
     /// Held while a section is taken. Several nodes of the office may have a stick.
     taking: Mutex<()>,
+    /// For each store, the end of the last changes that arrived without their base.
+    refused: Mutex<BTreeMap<StoreInstance, Point>>,
 }
 
 /// The packing of one section.
@@ -120,7 +129,7 @@ fn parse_name(name: &str) -> Option<StoreInstance> {
 
 impl Carrier {
     pub(crate) fn new(data: DataAccess, host: Arc<FollowerHost>, folder: PathBuf) -> Arc<Self> {
-        Arc::new(Self { data, host, folder, taking: Mutex::default() })
+        Arc::new(Self { data, host, folder, taking: Mutex::default(), refused: Mutex::default() })
     }
 
     /// The frames that bring a follower of `instance` from `place` to the present.
@@ -167,8 +176,8 @@ impl Carrier {
         Ok(produce(move |out| async move {
             let base = match place {
                 Place::Snapshot(base) => base,
-                Place::Log { progress, max_bytes } => {
-                    match packing.send_log(progress, max_bytes, &out).await {
+                Place::Log { progress, max_bytes, refused } => {
+                    match packing.send_log(progress, max_bytes, refused, &out).await {
                         // A base begins with a write, which a full disk prevents.
                         Err(error) if purpose == Purpose::OfficeCopy && !out.has_ended() => {
                             tracing::warn!(store = %packing.instance, "its log can't be packed, so a snapshot is: {error:#}");

@@ -68,6 +68,11 @@ impl Taker {
         archive.append(segment, followers.keep(&self.follower)).await
     }
 
+    /// The state after the last segment, whether or not that was stored.
+    pub fn end(&self) -> Option<Point> {
+        self.end.as_ref().map(|end| end.last)
+    }
+
     /// Puts the segments to use. Fails if they did not continue the archive.
     pub async fn finish(&self) -> Result<()> {
         let followers = &self.host.followers;

@@ -91,4 +91,18 @@ async fn the_changes_since_the_last_stick_move_with_the_only_replica() {
         assert_eq!(sales_at(&gap.office, time).await.ok(), format!("ids\n{ids}\n"));
     }
     assert!(!gap.office.verb(["store", "history", SHOP, "--verify"]).await.ok().contains("GAP"));
+
+    // The office loses the history, and the changes since its base are more than a bundle holds.
+    for _ in 0..8 {
+        gap.ship.verb(["sql", SHOP, "UPDATE sales SET receipt = randomblob(300000)"]).await.ok();
+    }
+    gap.office.stop(PATIENCE).await;
+    std::fs::remove_dir_all(gap.office.data().join("followers/archives")).unwrap();
+    gap.office.restart().await;
+    for code in [1, 0] {
+        bundle(&gap.office, "pack", &gap.stick, &[]).await.ok();
+        bundle(&gap.ship, "sync", &gap.stick, &["--max-size", "5MB"]).await.ok();
+        assert_eq!(bundle(&gap.office, "sync", &gap.stick, &[]).await.code, Some(code));
+    }
+    gap.office.verb(["store", "history", SHOP, "--verify"]).await.ok();
 }

@@ -30,6 +30,7 @@ impl Packing {
         &self,
         progress: Option<Progress>,
         max_bytes: Option<u64>,
+        refused: Option<Point>,
         out: &FrameSender,
     ) -> Result<()> {
         let taken_ms = timestamp::now().0;
@@ -50,7 +51,7 @@ impl Packing {
         // The changes come first all the same, since a base needs a leader and room on its disk.
         let (point, role) = match continued {
             Some(reached) if !self.repeats_base => reached,
-            _ => self.send_base(continued.map(|(point, _)| point), out).await?,
+            _ => self.send_base(continued.map(|(point, _)| point), refused, out).await?,
         };
 
         if self.renews_copy {
@@ -86,9 +87,13 @@ impl Packing {
     async fn send_base(
         &self,
         unconfirmed: Option<Point>,
+        refused: Option<Point>,
         out: &FrameSender,
     ) -> Result<(Point, SourceRole)> {
-        let earlier = self.earlier_bases().await?;
+        // Under a size limit, the changes that were refused would crowd the base out again.
+        let mut earlier = self.earlier_bases().await?;
+        earlier.retain(|base| refused.is_none_or(|end| base.rank() > end.rank()));
+
         let mut base = self.packer(None);
         let first = base.next().await?.context(NO_LEADER)?;
 

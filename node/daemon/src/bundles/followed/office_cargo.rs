@@ -139,6 +139,7 @@ impl Cargo for OfficeCopyCargo {
                 Place::Log {
                     progress: log.map(|(last, _)| Progress { last, ..Progress::default() }),
                     max_bytes: log.map(|(_, size)| size.max(MIN_BACKLOG_BYTES)),
+                    refused: None,
                 }
             } else {
                 Place::Snapshot(theirs.map(|(_, position)| snapshot_tag(position.id.as_bytes())))

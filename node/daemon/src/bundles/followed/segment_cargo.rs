@@ -9,7 +9,7 @@ use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
-use wattle_mesh_core::following::{Progress, Purpose};
+use wattle_mesh_core::following::{Point, Progress, Purpose};
 use wattle_mesh_core::routing::carries;
 use wattle_node_stores::followers::Holder;
 
@@ -26,6 +26,8 @@ struct Position {
     holder: Holder,
     /// Whether it has the office's copy, which should stay on one node.
     has_office_copy: bool,
+    /// The end of the last changes that it got without their base.
+    refused: Option<Point>,
 }
 
 /// The name of a section: `history` or `copy`, and that of the store.
@@ -46,7 +48,7 @@ fn furthest(
 ) -> Option<(NodeId, Progress)> {
     let all = all.iter().filter(|one| one.name == name && is_present(one.node));
     let places = all.filter_map(|one| match wire::decode(&one.position) {
-        Ok(Position { holder: Holder::Follower(place), has_office_copy }) => {
+        Ok(Position { holder: Holder::Follower(place), has_office_copy, .. }) => {
             Some((one.node, place?, has_office_copy))
         }
         _ => None,
@@ -122,7 +124,8 @@ impl Cargo for SegmentCargo {
             let mut holdings = Vec::new();
             for (purpose, instance, holder) in self.0.host.holders(&is_relevant).await {
                 let has_office_copy = self.0.has_copy(&instance, &route.site).await?;
-                let position = wire::encode(&Position { holder, has_office_copy })?;
+                let refused = self.0.refused.lock().await.get(&instance).copied();
+                let position = wire::encode(&Position { holder, has_office_copy, refused })?;
                 holdings.push((name_of(purpose, &instance), position));
             }
             Ok(holdings)
@@ -155,7 +158,11 @@ impl Cargo for SegmentCargo {
                 let snapshot = progress.filter(|it| it.is_snapshot && it.is_whole());
                 Place::Snapshot(snapshot.map(|it| it.last.stamp.tenure))
             } else {
-                Place::Log { progress, max_bytes: None }
+                let holdings = turn.known.theirs.iter().filter(|one| one.name == name);
+                let refused = holdings
+                    .filter_map(|one| wire::decode::<Position>(&one.position).ok()?.refused)
+                    .max_by_key(|end| end.rank());
+                Place::Log { progress, max_bytes: None, refused }
             };
             self.0.pack(turn, purpose, instance, place)
         })

@@ -44,7 +44,15 @@ impl Carrier {
         let (items, rest) = take_segments(&mut taker, frames).await?;
         let mut taken = Taken { items, ..Taken::default() };
         match rest {
-            Rest::Nothing => taker.finish().await?,
+            Rest::Nothing => {
+                let finished = taker.finish().await;
+                if finished.as_ref().is_err_and(anyhow::Error::is::<MissingBase>)
+                    && let Some(end) = taker.end()
+                {
+                    self.refused.lock().await.insert(instance.clone(), end);
+                }
+                finished?;
+            }
             Rest::Reached(reached, preface) => {
                 taker.finish().await?;
                 taken.warnings =
