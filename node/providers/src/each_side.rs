@@ -25,7 +25,7 @@ use wattle_node_storage::state::{
 };
 
 pub use self::blobs::{MergingBlobs, ObjectImport, Stored};
-pub use self::import::ImportedEntry;
+pub use self::import::{ImportSize, ImportedEntry};
 use crate::error::BackendError;
 use crate::keyvalue::{EmbeddedStore, KeyPage, Store};
 

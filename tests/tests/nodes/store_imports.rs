@@ -5,7 +5,9 @@ use std::fs;
 use rusqlite::Connection;
 use wattle_contracts::id::Digest;
 use wattle_tests::command::{Answer, run};
+use wattle_tests::disk::SmallDisk;
 use wattle_tests::node::meet;
+use wattle_tests::requirement::mounts;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
@@ -144,6 +146,7 @@ async fn databases_price_lists_and_keys_come_in_whole_or_not_at_all_and_go_out_u
     several_databases_need_a_flag(&shop).await;
     keys(&shop).await;
     crashes_are_rolled_back(&mut shop).await;
+    large_each_side_imports_need_a_flag(&shop).await;
     no_replica_adopts_half_an_import(&shop).await;
 }
 
@@ -388,7 +391,7 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
     for (store, contract, count) in [
         ("shop/sessions", "wasi:keyvalue", 60_000),
         ("shop/photos", "wasi:blobstore", 10_000),
-        ("shop/prices", "wasi:keyvalue", 60_000),
+        ("shop/prices", "wasi:keyvalue", 50_000),
     ] {
         let few = shop.mesh.write("few", entries(contract, 3, "earlier"));
         shop.nodes[0].verb(["store", "restore", few.to_str().unwrap(), store]).await.ok();
@@ -421,6 +424,28 @@ async fn crashes_are_rolled_back(shop: &mut Shop) {
     }
 }
 
+async fn large_each_side_imports_need_a_flag(shop: &Shop) {
+    let import = "import shop/prices prices --replace";
+    let partial = format!("{import} --allow-partial");
+    for (count, bytes) in [(50_001, 1), (32, 1 << 20)] {
+        shop.mesh.write("prices", entries("wasi:keyvalue", count, &"x".repeat(bytes)));
+        assert_refused_after_upload(&shop.store(import).await, "the file has more than");
+    }
+    assert_eq!(shop.contents("shop/prices").await.matches("earlier").count(), 3);
+    shop.says(&partial, "32 keys").await;
+
+    shop.mesh.write("prices", entries("wasi:keyvalue", 2, "later"));
+    shop.refuses(import, "the store has more than").await;
+    shop.says(&partial, "2 keys").await;
+    shop.says(import, "2 keys").await;
+}
+
+/// The progress of a large file precedes the error.
+fn assert_refused_after_upload(answer: &Answer, cause: &str) {
+    assert_eq!(answer.code, Some(1), "{answer:?}");
+    assert!(answer.stderr.contains(cause), "{answer:?}");
+}
+
 async fn no_replica_adopts_half_an_import(shop: &Shop) {
     shop.nodes[0].verb(["kv", "put", "shop/offers", "tea", "earlier"]).await.ok();
     shop.mesh.write("many", entries("wasi:keyvalue", 60_000, "later"));
@@ -435,4 +460,26 @@ async fn no_replica_adopts_half_an_import(shop: &Shop) {
     let counts = ["earlier", "later"].map(|value| after.matches(value).count());
     assert!([[0, 60_000], [1, 0]].contains(&counts), "{counts:?}");
     assert!(import.code != Some(0) || counts == [0, 60_000]);
+}
+
+#[tokio::test]
+async fn an_each_side_import_is_refused_before_it_fills_the_disk() {
+    if !mounts("an_each_side_import_is_refused_before_it_fills_the_disk") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let disk = SmallDisk::new(&mesh, "small", 32 * 1024);
+    let node = mesh.node("a").data(disk.folder().join("a")).start().await;
+    let manifest = r#"app = "shop"
+        [provider.prices]
+        contract = "wasi:keyvalue"
+        replicas = "all"
+        during_partition = "each-side""#;
+    node.apply(&mesh.write("app.toml", manifest)).await.ok();
+    node.verb(["kv", "put", "shop/prices", "tea", "earlier"]).await.ok();
+
+    let file = mesh.write("prices", entries("wasi:keyvalue", 800, &"x".repeat(9_000)));
+    let import = ["store", "import", "shop/prices", file.to_str().unwrap(), "--replace"];
+    assert_refused_after_upload(&node.verb(import).await, "full-disk; nothing was imported");
+    assert!(node.verb(["kv", "get", "shop/prices", "tea"]).await.ok().contains("earlier"));
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{Migration, ProviderSpec};
+use wattle_contracts::record::{Migration, ProviderSpec, ReplicationMode};
 use wattle_node_api::{
     DataLine, IMPORT_STORE_QUESTION, ImportRequest, ImportStep, ImportedRows, SQL_QUESTION,
     SqlCell, SqlQuery,
@@ -45,7 +45,7 @@ pub(crate) struct Import {
     #[arg(long)]
     replace: bool,
     /// Import even if a failure could leave a part of the file: into an external store, with a node that may run Wattle 0.3,
-    /// or from a backup that changes several databases.
+    /// from a backup that changes several databases, or of much data into an each-side store.
     #[arg(long)]
     allow_partial: bool,
     /// Create the database of --database, although the store has others.
@@ -141,8 +141,8 @@ impl Import {
         );
         let atomicity = if !self.allow_partial {
             Atomicity::Required { refusal: &refusal }
-        } else if spec.kind.is_sql() {
-            // Each database is still one transaction.
+        } else if spec.kind.is_sql() || spec.replication_mode() == Some(ReplicationMode::EachSide) {
+            // Their nodes offer one transaction, and refuse a file that does not fit into it only after the upload.
             Atomicity::Unwanted
         } else {
             Atomicity::IfPossible

@@ -11,7 +11,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{KeyValueRequest, StoredValue};
 use wattle_node_local::timestamp;
-use wattle_node_providers::each_side::{ImportedEntry, ObjectImport};
+use wattle_node_providers::each_side::{ImportSize, ImportedEntry, ObjectImport};
 use wattle_node_storage::state::UncertainCommit;
 
 use super::{in_doubt, not_imported};
@@ -31,11 +31,16 @@ pub(super) async fn import(
     let writer = replica.store.writer();
     let objects = replica.blobs.as_deref().map(ObjectImport::new);
     let mut entries = Entries { records: records.clone(), objects: objects.clone(), count: 0 };
+    let unchecked = entries.clone();
+    let size = spawn_blocking(move || unchecked.size()).await??;
+    // The checks within the transaction don't see the pages that only its commit writes.
+    node.uploads.check_room(size.disk_bytes()).map_err(|error| not_imported(&error))?;
+
     let names = Arc::clone(&replica.store);
-    let commit = async move {
+    let commit = move |earlier: Vec<String>| async move {
         tracing::info!("an import is replacing the data of {}", store.id);
         let write = move || {
-            names.import(writer, replace, &mut || entries.read())?;
+            names.import(writer, &earlier, &mut || entries.read())?;
             anyhow::Ok(entries.count)
         };
         match spawn_blocking(write).await? {
@@ -56,10 +61,11 @@ pub(super) async fn import(
         let _merging = replica.merging.write().await;
         let _pause = store.pause().await?;
         if replace {
-            return node.undoably(&store.id, None, commit.boxed()).await;
+            let earlier = replica.store.names_to_replace().await?;
+            return node.undoably(&store.id, None, commit(earlier).boxed()).await;
         }
         load::ensure_empty(store, &store.open().await?).await?;
-        commit.await
+        commit(Vec::new()).await
     };
     let outcome = work.await;
 
@@ -89,6 +95,7 @@ async fn keep_bytes(objects: &ObjectImport, records: Section, count: &mut u64) -
 }
 
 /// The records of a backup as the entries of a replica.
+#[derive(Clone)]
 struct Entries {
     records: Section,
     objects: Option<ObjectImport>,
@@ -97,6 +104,15 @@ struct Entries {
 }
 
 impl Entries {
+    /// Fails if they are too much for one transaction. Blocks.
+    fn size(mut self) -> Result<ImportSize> {
+        let mut size = ImportSize::default();
+        while let Some(entry) = self.read()? {
+            size.add(&entry)?;
+        }
+        Ok(size)
+    }
+
     /// The next entry that has not expired. Blocks.
     fn read(&mut self) -> Result<Option<ImportedEntry>> {
         let now = timestamp::now().0;
