@@ -20,7 +20,7 @@ mod withdrawn_code;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
     App, Hlc, Migration, Record, RestoreAction, RestoreOrder, RestorePreview, RestoreReport,
     RestoreState, RestoreWarning, StoreDeletion, StoreInstance,
@@ -31,6 +31,7 @@ pub use self::points::{PointCause, RestorePoint};
 pub use self::start_check::{Startability, parts_to_check};
 pub use self::trust::{Signer, may_have_served};
 pub use self::withdrawn_code::WithdrawnCode;
+use crate::desired_state::Target;
 use crate::stores::Deletions;
 
 /// Maximum number of commands whose orders a declaration names.
@@ -173,7 +174,9 @@ impl Restores {
         let count = |files: &BTreeMap<String, String>| {
             order.files.iter().filter(|file| Migration::is_among(*file, files)).count()
         };
-        let whole = RestorePoint::ancestors(points, instance).into_iter();
+        let mut whole = RestorePoint::ancestors(points, instance);
+        whole.retain(|point| !self.is_of_other_version(point, order, declared));
+        let whole = whole.into_iter();
 
         // After a crash or a failed version, a store may have only some of the files.
         let found = match order.action {
@@ -181,8 +184,6 @@ impl Restores {
                 .filter(|point| {
                     !has_withdrawn(order, &point.files, declared)
                         && has_withdrawn(order, &point.files_after, declared)
-// Before the reinstatement of an earlier version, the data lacked more than these files.
-&& point.subject.as_ref().is_none_or(|files| has_withdrawn(order, files, declared))
                 })
                 .max_by_key(|point| point.id),
             RestoreAction::Reinstate if count(applied) < order.files.len() => {
@@ -255,7 +256,8 @@ impl Restores {
     /// Whether the data of a node with `labels` has lost migrations of the version `app`, or is just losing them.
     pub fn has_undone(&self, app: &App, labels: &Labels) -> bool {
         let has_acted = |state: &RestoreState| state.is_done() || *state == RestoreState::Paused;
-        self.instances(app, labels).iter().any(|instance| {
+        let instances = self.instances(app, labels);
+        instances.iter().filter(|instance| concerns(instance, app, labels)).any(|instance| {
             self.standing(instance).into_iter().any(|order| {
                 order.action == RestoreAction::Withdraw
                     && order.is_declared_by(app)
@@ -339,6 +341,28 @@ impl Restores {
         self.reports.get(instance).into_iter().flat_map(BTreeMap::values)
     }
 
+    /// Whether `point` was taken for the order of another version, and so has other data than `order` asks for.
+    fn is_of_other_version(
+        &self,
+        point: &RestorePoint,
+        order: &RestoreOrder,
+        declared: &App,
+    ) -> bool {
+        let Some(id) = point.order else { return false };
+        let cause = self.orders.get(&(id, order.store.clone()));
+        if order.action == RestoreAction::Withdraw {
+            // Before the reinstatement of an earlier version, the data lacked more than these files.
+            return cause.is_none_or(|cause| !has_withdrawn(order, &cause.files, declared));
+        }
+
+        // The undo of a correction or of a successor may have taken the same files from this store.
+        cause.is_some_and(|cause| {
+            cause.action == RestoreAction::Withdraw
+                && cause.added != order.added
+                && !cause.successors.contains(&order.version)
+        })
+    }
+
     /// Whether an order about the migrations of `order` has replaced the data of `instance`.
     fn has_withdrawn_data(&self, order: &RestoreOrder, instance: &StoreInstance) -> bool {
         self.given_to(instance).into_iter().any(|earlier| {
@@ -374,6 +398,21 @@ fn has_withdrawn(order: &RestoreOrder, files: &BTreeMap<String, String>, declare
         Migration::is_among(file, files)
             && !admitted.is_some_and(|admitted| Migration::is_among(file, admitted))
     })
+}
+
+/// Whether the restore of `instance` concerns the components of `app` on a node with `labels`. A shared store does not wait
+/// until those of a site can start, so it must not stop them unless they use it.
+fn concerns(instance: &StoreInstance, app: &App, labels: &Labels) -> bool {
+    instance.site.is_some()
+        || app.components.iter().any(|(name, spec)| {
+            Target::Component(spec).may_run_on(labels)
+                && (spec.per.is_none() || uses_store(app, name, instance))
+        })
+}
+
+/// Whether `part` of `app` has a link to the store of `instance`.
+fn uses_store(app: &App, part: &LocalName, instance: &StoreInstance) -> bool {
+    app.links.iter().any(|link| link.from == *part && link.to == instance.store.name)
 }
 
 /// Whether `later` takes the place of `order` at a site that has both.

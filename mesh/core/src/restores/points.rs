@@ -51,8 +51,8 @@ pub struct RestorePoint {
     pub unfinished: Option<Digest>,
     /// The id of the point to which the change has returned, if it is the undo of a restore.
     pub returns_to: Option<u64>,
-    /// The files of the order that has made the change, if one has.
-    pub subject: Option<BTreeMap<String, String>>,
+    /// The id of the order that has made the change, if one has.
+    pub order: Option<u64>,
     /// The reason why it has no backup. The change was made all the same, so no older point may stand in for it.
     pub failure: Option<String>,
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::LocalName;
 use wattle_contracts::record::{App, RestoreState, StoreInstance};
 
+use super::uses_store;
 use crate::desired_state::Target;
 
 /// Whether a component or a provider can start, as far as that is known without its data. The variants go from worst to best.
@@ -56,11 +57,8 @@ pub fn parts_to_check<'a>(
         }
     }
 
-    let uses_store = |name: &LocalName| {
-        next.links.iter().any(|link| link.from == *name && link.to == instance.store.name)
-    };
     parts.retain(|(name, part)| match instance.site {
-        Some(_) => part.per().is_some() || uses_store(name),
+        Some(_) => part.per().is_some() || uses_store(next, name, instance),
         None => part.per().is_none(),
     });
     parts

@@ -75,7 +75,7 @@ fn point(id: u64, cause: PointCause, before: &[&str], after: &[&str]) -> Restore
         size: 0,
         unfinished: None,
         returns_to: None,
-        subject: None,
+        order: None,
         failure: None,
     }
 }
@@ -496,16 +496,19 @@ fn the_data_tells_which_run_of_a_migration_it_descends_from() {
 
 #[test]
 fn the_point_of_a_reinstatement_counts_only_for_the_reinstated_version() {
-    let subject = Some(named(&["2"]));
+    let orders = [
+        order(1, RestoreAction::Withdraw, named(&["2"])),
+        order(2, RestoreAction::Reinstate, named(&["2"])),
+    ];
     let points = [
         point(1, PointCause::Migration, &[], &["2"]),
         point(2, PointCause::Migration, &["2"], &["2", "3"]),
-        RestorePoint { subject: subject.clone(), ..point(3, PointCause::Order, &["2", "3"], &[]) },
-        RestorePoint { subject, ..point(4, PointCause::Order, &[], &["2", "3"]) },
+        RestorePoint { order: Some(1), ..point(3, PointCause::Order, &["2", "3"], &[]) },
+        RestorePoint { order: Some(2), ..point(4, PointCause::Order, &[], &["2", "3"]) },
     ];
     for (file, expected) in [("2", 4), ("3", 2)] {
         let order = order(9, RestoreAction::Withdraw, named(&[file]));
-        let found = Restores::default().target(
+        let found = Restores::of_orders(&orders, &[]).target(
             &order,
             &instance(),
             (&named(&["2", "3"]), &reverted()),
@@ -513,4 +516,14 @@ fn the_point_of_a_reinstatement_counts_only_for_the_reinstated_version() {
         );
         assert_eq!(found.unwrap().id, expected);
     }
+}
+
+#[test]
+fn the_restore_of_a_shared_store_stops_no_site_that_does_not_use_it() {
+    let mut app = with_code(version(&["2"], &[]), 2);
+    assert!(concerns(&instance(), &app, &cell("north")));
+
+    app.components.values_mut().for_each(|spec| spec.per = Some("cell".into()));
+    assert!(!concerns(&instance(), &app, &cell("north")));
+    assert!(concerns(&at("north"), &app, &cell("north")));
 }

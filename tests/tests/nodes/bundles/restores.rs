@@ -486,3 +486,58 @@ async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
     deploy(&[INIT, DOUBLE, HARMFUL]).await.ok();
     assert_eq!(both().await, [0, 0]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_comes_back_with_its_own_data_although_a_correction_has_had_its_file() {
+    const MANIFEST: &str =
+        "app = \"guestbook\"\n[provider.guests]\ncontract = \"wattle:sql\"\nmigrations = \"sql\"\n";
+    let mesh = TestMesh::new().await;
+    let [office] = Up::start_all([node_of(&mesh, "hq", "office")]).await;
+    let deploy = async |files: &[&str]| {
+        write_migrations(&mesh, files, &[""]).await;
+        office.apply(&mesh.write("app.toml", MANIFEST)).await.ok();
+    };
+    deploy(&[INIT]).await;
+    deploy(&[INIT, DOUBLE]).await;
+    deploy(&[INIT, DOUBLE, DOUBLE]).await;
+    restore(&office, "--before-version 3 --yes").await.ok();
+    restore(&office, "--before-version 2 --yes").await.ok();
+
+    deploy(&[INIT, HARMFUL, DOUBLE]).await;
+    for (flags, expected) in [("6", 10), ("2 --undo", 20), ("3 --undo", 40)] {
+        restore(&office, &format!("--before-version {flags} --yes")).await.ok();
+        assert_eq!(times(&office, STORE).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_shared_store_serves_the_shops_while_the_site_of_its_node_waits() {
+    let mesh = TestMesh::new().await;
+    let values = mesh.folder().join("values");
+    fs::create_dir(&values).unwrap();
+    let value = mesh.write("values/printer", "lp0");
+    let flags = ["--values-for", "guestbook", "--values-dir", values.to_str().unwrap()];
+    let office = node_of(&mesh, "hq", "office").args(flags);
+    let [office, shop] = Up::start_all([office, till(&mesh, "north", "shop")]).await;
+    meet(&[&office, &shop], PATIENCE).await;
+
+    let wasm = mesh.signed("guestbook").await.display().to_string();
+    let deploy = async |files: &[&str], config: &str| {
+        write_migrations(&mesh, files, &[""]).await;
+        let store = "contract = 'wattle:sql'\nmigrations = 'sql'\non = { cell = 'hq' }";
+        let manifest = format!(
+            "app = 'guestbook'\n[provider.guests]\n{store}\n[provider.own]\n{store}\nper = 'cell'\n\
+             [component.guestbook]\nwasm = '{wasm}'\nuses = ['guests']\n{PER_SITE}\n\
+             [component.desk]\nwasm = '{wasm}'\nuses = ['own']\nper = 'cell'\non = {{ cell = 'hq' }}\n{config}"
+        );
+        office.apply(&mesh.write("app.toml", manifest)).await.ok();
+    };
+    deploy(&[INIT], "config = { printer = { from_node = 'printer' } }").await;
+    deploy(&[INIT, HARMFUL], "").await;
+    has(&shop, &[("anna", 0)]).await;
+
+    fs::remove_file(value).unwrap();
+    let waits = restore(&office, "--before-version 2 --all-sites --yes").await;
+    assert!(waits.code == Some(1) && waits.stdout.contains("printer"), "{waits:?}");
+    has(&shop, &[("anna", 10)]).await;
+}

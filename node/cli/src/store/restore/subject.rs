@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wattle_contracts::id::{ComponentId, LocalName};
-use wattle_contracts::record::{App, Migration, RestoreAction, RestoreOrder, VersionHealth};
+use wattle_contracts::record::{
+    App, Migration, RestoreAction, RestoreOrder, StoreInstance, VersionHealth,
+};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::restores::fits;
 use wattle_node_api::{HistoryReply, VersionInfo};
@@ -130,9 +132,18 @@ pub(super) fn working_version(
     history: &HistoryReply,
     order: &RestoreOrder,
 ) -> Result<Option<(u64, App)>> {
-    let is_withdrawn = order.action == RestoreAction::Withdraw;
+    let works = |info: &VersionInfo, app: &App| fits(order, app) && has_worked(info);
+    if order.action == RestoreAction::Withdraw {
+        return newest(history, |info, app| works(info, app) && info.number < order.version);
+    }
+
+    // An undone correction of an earlier version may have the reinstated files too.
+    let restores = history.restores();
+    let scope = StoreInstance { store: order.store.clone(), site: order.site.clone() };
+    let mut others = restores.standing(&scope);
+    others.retain(|one| one.action == RestoreAction::Withdraw && one.added != order.added);
     newest(history, |info, app| {
-        fits(order, app) && has_worked(info) && (!is_withdrawn || info.number < order.version)
+        works(info, app) && !others.iter().any(|one| one.is_declared_by(app))
     })
 }
 

@@ -259,9 +259,14 @@ impl JobTask {
             && self.check_not_withdrawn(&self.instance()).is_err()
     }
 
-    /// Whether an order has made the last change of the schema. This is known before any report says so.
+    /// Whether an order has made the last change of the schema of a site's store. This is known before any report says so.
     fn is_restored(&self) -> bool {
         let instance = self.instance();
+        // A shared store serves the other sites, even while that of its node keeps the withdrawn version.
+        if instance.site.is_none() {
+            return false;
+        }
+
         let points = self.host.restore_points.all();
         let own = points.iter().filter(|point| point.instance == instance);
         let last =

@@ -233,7 +233,7 @@ impl Restorable {
             files: last.migrations.clone(),
             files_after: target.migrations.clone(),
             data_after: (!reinstates).then_some(target.fingerprint),
-            subject: order.map(|order| order.files.clone()),
+            order: order.map(|order| order.id),
             returns_to: is_undo.then_some(preview.point),
             unfinished: (!is_one_transaction).then_some(target.fingerprint),
             ..Change::new(&self.instance, self.incarnation, cause)

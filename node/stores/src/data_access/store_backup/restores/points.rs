@@ -58,7 +58,7 @@ pub(super) struct Change {
     pub(super) data_after: Option<Digest>,
     pub(super) unfinished: Option<Digest>,
     pub(super) returns_to: Option<u64>,
-    pub(super) subject: Option<BTreeMap<String, String>>,
+    pub(super) order: Option<u64>,
     pub(super) failure: Option<String>,
 }
 
@@ -77,7 +77,7 @@ impl Change {
             data_after: None,
             unfinished: None,
             returns_to: None,
-            subject: None,
+            order: None,
             failure: None,
         }
     }
@@ -297,7 +297,7 @@ impl RestorePoints {
             data_after,
             unfinished,
             returns_to,
-            subject,
+            order,
             failure,
         } = change;
         let id = self.all().iter().map(|one| one.id.saturating_add(1)).fold(taken_at.0, u64::max);
@@ -314,7 +314,7 @@ impl RestorePoints {
             size,
             unfinished,
             returns_to,
-            subject,
+            order,
             failure,
         }
     }
