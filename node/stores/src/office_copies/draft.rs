@@ -32,7 +32,7 @@ pub struct Records {
 
 impl Draft {
     /// Begins a temporary file in `folder`.
-    pub(crate) fn new(folder: &Path) -> Result<Self> {
+    pub fn new(folder: &Path) -> Result<Self> {
         Ok(Self {
             folder: folder.to_owned(),
             file: NamedTempFile::with_prefix_in(TEMPORARY, folder)?,
