@@ -1,5 +1,7 @@
 //! Undoing and correcting migrations from the office, at shops and on a ship.
 
+mod sequences;
+
 use std::fs;
 
 use wattle_tests::command::Answer;
@@ -17,6 +19,11 @@ const INIT: &str = "CREATE TABLE guests (name text PRIMARY KEY, times integer NO
 const HARMFUL: &str = "UPDATE guests SET times = 0; INSERT INTO notes VALUES ('reset');";
 const DOUBLE: &str = "UPDATE guests SET times = times * 2;";
 
+/// An app without components.
+const ONLY_STORE: &str =
+    "app = \"guestbook\"\n[provider.guests]\ncontract = \"wattle:sql\"\nmigrations = \"sql\"\n";
+
+const MIGRATIONS: &str = "migrations = 'sql'";
 const PER_SITE: &str = "per = \"cell\"\non = { role = \"till\" }";
 
 /// A till that finds the office.
@@ -489,13 +496,11 @@ async fn undo_in_a_shared_store(mesh: &TestMesh, office: &TestNode) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_comes_back_with_its_own_data_although_a_correction_has_had_its_file() {
-    const MANIFEST: &str =
-        "app = \"guestbook\"\n[provider.guests]\ncontract = \"wattle:sql\"\nmigrations = \"sql\"\n";
     let mesh = TestMesh::new().await;
     let [office] = Up::start_all([node_of(&mesh, "hq", "office")]).await;
     let deploy = async |files: &[&str]| {
         write_migrations(&mesh, files, &[""]).await;
-        office.apply(&mesh.write("app.toml", MANIFEST)).await.ok();
+        office.apply(&mesh.write("app.toml", ONLY_STORE)).await.ok();
     };
     deploy(&[INIT]).await;
     deploy(&[INIT, DOUBLE]).await;
@@ -512,6 +517,18 @@ async fn a_version_comes_back_with_its_own_data_although_a_correction_has_had_it
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_shared_store_serves_the_shops_while_the_site_of_its_node_waits() {
+    undo_while_the_office_waits(MIGRATIONS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shared_store_serves_the_shops_after_the_undo_of_its_first_migration() {
+    undo_while_the_office_waits("").await;
+}
+
+/// In the first version, the shared store has these `settings`.
+async fn undo_while_the_office_waits(settings: &str) {
+    const BASELINE: &str =
+        "CREATE TABLE IF NOT EXISTS guests AS SELECT 'anna' AS name, 10 AS times";
     let mesh = TestMesh::new().await;
     let values = mesh.folder().join("values");
     fs::create_dir(&values).unwrap();
@@ -522,19 +539,20 @@ async fn a_restored_shared_store_serves_the_shops_while_the_site_of_its_node_wai
     meet(&[&office, &shop], PATIENCE).await;
 
     let wasm = mesh.signed("guestbook").await.display().to_string();
-    let deploy = async |files: &[&str], config: &str| {
+    let deploy = async |files: &[&str], settings: &str, config: &str| {
         write_migrations(&mesh, files, &[""]).await;
-        let store = "contract = 'wattle:sql'\nmigrations = 'sql'\non = { cell = 'hq' }";
+        let store = "contract = 'wattle:sql'\non = { cell = 'hq' }";
         let manifest = format!(
-            "app = 'guestbook'\n[provider.guests]\n{store}\n[provider.own]\n{store}\nper = 'cell'\n\
+            "app = 'guestbook'\n[provider.guests]\n{store}\n{settings}\n[provider.own]\n{store}\n{MIGRATIONS}\nper = 'cell'\n\
              [component.guestbook]\nwasm = '{wasm}'\nuses = ['guests']\n{PER_SITE}\n\
              [component.desk]\nwasm = '{wasm}'\nuses = ['own']\nper = 'cell'\non = {{ cell = 'hq' }}\n{config}"
         );
         office.apply(&mesh.write("app.toml", manifest)).await.ok();
     };
-    deploy(&[INIT], "config = { printer = { from_node = 'printer' } }").await;
-    deploy(&[INIT, HARMFUL], "").await;
-    has(&shop, &[("anna", 0)]).await;
+    deploy(&[BASELINE], settings, "config = { printer = { from_node = 'printer' } }").await;
+    office.verb(["store", "sql", STORE, BASELINE]).await.ok();
+    deploy(&[BASELINE, DOUBLE], MIGRATIONS, "").await;
+    has(&shop, &[("anna", 20)]).await;
 
     fs::remove_file(value).unwrap();
     let waits = restore(&office, "--before-version 2 --all-sites --yes").await;

@@ -158,9 +158,11 @@ impl JobTask {
                         tracing::warn!(provider = %self.provider, why, "its migrations have failed");
                         self.log("error", &format!("failed, and nothing was changed: {why}"));
                     }
+                    // After the undo of its first migration, a shared store has the schema that other sites expect.
+                    let serves_other_sites = is_expected && self.instance().site.is_none();
                     JobState::Failed {
                         why,
-                        is_fresh,
+                        is_fresh: is_fresh && !serves_other_sites,
                         is_expected,
                         is_restored: is_expected && self.is_restored(),
                         retry_at: Instant::now() + retry_delay(begun.elapsed()),
