@@ -14,6 +14,10 @@ use super::{ONLY_STORE, STORE, node_of, restore, write_migrations};
 const STEPS: usize = 60;
 const MAX_MIGRATIONS: usize = 4;
 
+/// The numbers of an app's versions and of a store's migrations that can be returned to.
+const KEPT_VERSIONS: u64 = 10;
+const KEPT_POINTS: u64 = 5;
+
 #[derive(Clone, Default)]
 struct State {
     rows: Vec<String>,
@@ -85,7 +89,17 @@ impl Sequence {
 
     async fn withdraw(&mut self, random: &mut SmallRng) {
         let Some(&version) = self.state.migrations.choose(random) else { return };
-        restore(&self.node, &format!("--before-version {version} --yes")).await.ok();
+        let answer = restore(&self.node, &format!("--before-version {version} --yes")).await;
+
+        // Beyond those limits the command may refuse, and must then change nothing.
+        let later = self.version - version;
+        let said = format!("{}{}", answer.stdout, answer.stderr);
+        let has_expired = (later + 2 > KEPT_VERSIONS && said.contains("wattle app history"))
+            || (later >= KEPT_POINTS && said.contains("no restore point"));
+        if answer.code == Some(1) && has_expired {
+            return;
+        }
+        answer.ok();
         self.version += 1;
 
         self.replaced = Some(self.state.clone());
