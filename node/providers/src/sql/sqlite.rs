@@ -114,12 +114,12 @@ impl Databases for SqliteDatabases {
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
         Box::pin(async move {
             let access = self.pool(database)?.enter()?;
-            let writers = access.writers();
+            let request = access.clone();
             // Only a compiled statement shows whether it writes.
             let attempt = move |connection: &Guarded| {
                 let prepared = statement::prepare(connection, &statement)?;
                 if !prepared.readonly() {
-                    let Ok(turn) = writers.try_acquire_owned() else { return Ok(Err(statement)) };
+                    let Some(turn) = request.try_turn() else { return Ok(Err(statement)) };
                     connection.hold_turn(turn);
                 }
                 statement::run_prepared_alone(connection, prepared, &statement).map(Ok)

@@ -242,7 +242,7 @@ impl Access {
         let Ok(Ok(turn)) = timeout(BUSY_TIMEOUT, self.writers().acquire_owned()).await else {
             return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
         };
-        if self.dismissals != self.pool.dismissals.load(Ordering::Acquire) {
+        if self.is_dismissed() {
             let why = "a migration was undone while this write waited, so it was not executed";
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         }
@@ -252,8 +252,17 @@ impl Access {
         Ok(connection)
     }
 
+    /// The turn to write, if it is free and this request is not dismissed.
+    pub(super) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
+        self.writers().try_acquire_owned().ok().filter(|_| !self.is_dismissed())
+    }
+
+    fn is_dismissed(&self) -> bool {
+        self.dismissals != self.pool.dismissals.load(Ordering::Acquire)
+    }
+
     /// The queue for the turn to write.
-    pub(super) fn writers(&self) -> Arc<Semaphore> {
+    fn writers(&self) -> Arc<Semaphore> {
         Arc::clone(&self.pool.writers)
     }
 }
