@@ -16,6 +16,7 @@ mod drain_report;
 mod followers;
 mod from_node;
 mod grant;
+mod hardening;
 mod home_claims;
 mod in_text;
 mod key;
@@ -76,6 +77,7 @@ pub use grant::{
     allowed_addresses, check_socket_pattern, host_matches, hosts_allow, hosts_allow_socket,
     is_local_address, is_loopback_target, plain, socket_matches,
 };
+pub use hardening::Hardening;
 pub use home_claims::{HomeClaims, HomeRole, StoreInstance, StoreSite};
 pub use key::{RecordKey, RecordKeyError};
 pub use key_rotation::KeyRotationRecord;
@@ -438,6 +440,8 @@ impl Record {
             }
             // An earlier release would run a withdrawn migration.
             (key, _) if RestoreOrder::is_key(key) => wire::RELEASE_0_4,
+            // An earlier release would make none of its checks.
+            (key, _) if Hardening::is_key(key) => wire::RELEASE_0_4,
             // An earlier release would send it to every site.
             (key, _) if key.addressee().is_some() => wire::RELEASE_0_4,
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {

@@ -18,8 +18,8 @@ use wattle_contracts::id::{
 };
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{
-    App, ComponentSpec, Declaration, ProviderKind, ProviderSpec, Record, RecordBody, RecordKey,
-    StoreDeletion, Version,
+    App, ComponentSpec, Declaration, Hardening, ProviderKind, ProviderSpec, Record, RecordBody,
+    RecordKey, StoreDeletion, Version,
 };
 
 use crate::homes::{ElectedStore, HomeDirectory, HomeDirectoryBuilder};
@@ -54,6 +54,7 @@ pub struct DesiredState {
     offline_sites: OfflineSites,
     closed_sites: ClosedSites,
     site_titles: SiteTitles,
+    hardening: Option<Hardening>,
     routes: Routes,
     /// The apps whose record also holds a previous version.
     updates: BTreeMap<AppName, Arc<AppUpdate>>,
@@ -140,6 +141,7 @@ impl DesiredState {
         let mut offline_sites = OfflineSites::default();
         let mut closed_sites = ClosedSites::default();
         let mut site_titles = SiteTitles::default();
+        let mut hardening = None;
         let mut deletions = Deletions::default();
         let mut followed = BTreeMap::new();
         let mut unlocalized = BTreeMap::new();
@@ -166,6 +168,7 @@ impl DesiredState {
             offline_sites.add(record);
             closed_sites.add(record);
             site_titles.add(record);
+            hardening = Hardening::of(record).or(hardening);
             deletions.extend(StoreDeletion::of(&record.key));
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
@@ -227,6 +230,7 @@ impl DesiredState {
             offline_sites,
             closed_sites,
             site_titles,
+            hardening,
             routes,
             updates,
             other_versions,
@@ -309,6 +313,11 @@ impl DesiredState {
     /// The sites that are closed.
     pub fn closed_sites(&self) -> &ClosedSites {
         &self.closed_sites
+    }
+
+    /// The settings of the mesh, if it is hardened.
+    pub fn hardening(&self) -> Option<&Hardening> {
+        self.hardening.as_ref()
     }
 
     /// The names of the sites.

@@ -24,9 +24,10 @@ mod error;
 mod grace;
 mod node_key_rotation;
 mod role;
+mod sites;
 
 use authority::RotatedKey;
-pub use bound_labels::BoundLabels;
+pub use bound_labels::{BoundLabels, RESERVED_LABEL_PREFIX};
 pub use certificates::certificate_hlc;
 pub use error::{NotAMember, Unauthorized};
 pub use grace::{GRACE_PERIOD, Verifier};
@@ -41,8 +42,8 @@ use wattle_contracts::id::{
     AppName, AuthorityKey, Fingerprint, InviteKey, MeshId, NodeId, OperatorKey,
 };
 use wattle_contracts::record::{
-    MemberBinding, MembershipRecord, Record, RecordBody, RecordKey, Revoked, SiteClosing,
-    SiteRecord as _, Version,
+    Hardening, MemberBinding, MembershipRecord, Record, RecordBody, RecordKey, Revoked,
+    SiteClosing, SiteRecord as _, Version,
 };
 use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, UnixMillis};
 
@@ -76,6 +77,7 @@ pub struct Rights {
     predecessors: BTreeMap<NodeId, NodeId>,
     /// The sites to which no invitation admits any more.
     closed_sites: ClosedSites,
+    hardening: Option<Arc<Hardening>>,
 }
 
 /// The order in which memberships were recorded. A thief can backdate records, so those of a key
@@ -108,6 +110,7 @@ impl Rights {
             replaced_keys: BTreeMap::new(),
             predecessors: BTreeMap::new(),
             closed_sites: ClosedSites::default(),
+            hardening: None,
         }
     }
 
@@ -157,6 +160,7 @@ impl Rights {
             RecordKey::Revocation(_) => Self::REVOCATION,
             RecordKey::NodeKeyRotation(_) => 4,
             RecordKey::Operator(_) => 5,
+            RecordKey::Other(_) if Hardening::is_key(key) => 5,
             RecordKey::Membership(_) | RecordKey::Renewer(_) => 6,
             RecordKey::Other(_) if SiteClosing::site_of(key).is_some() => 6,
             // It depends on its node's membership record.
@@ -231,6 +235,9 @@ impl Rights {
             }
             (RecordKey::Renewed(node), RecordBody::Renewed(certificate)) => {
                 self.renewed.insert(*node, Arc::new((**certificate).clone()));
+            }
+            (key, _) if Hardening::is_key(key) => {
+                self.hardening = Hardening::of(record).map(Arc::new);
             }
             _ => {
                 self.closed_sites.add(record);

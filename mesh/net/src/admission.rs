@@ -24,7 +24,7 @@ use wattle_contracts::trust::NodeCertificateError;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{self, AdmissionMessage, Hello, NEWEST, WireError};
 use wattle_mesh_core::admission::{Admission, ConnectionSide, HandshakeError, Step};
-use wattle_mesh_core::rights::{BoundLabels, NotAMember};
+use wattle_mesh_core::rights::NotAMember;
 
 use super::audit::AuditSink;
 use super::cell_directory::CellDirectory;
@@ -265,7 +265,7 @@ impl AdmissionHandler {
         self.registry.check_expiry(&certificate, now)?;
         let rights = self.registry.rights();
         for certificate in [&hello.certificate, &certificate] {
-            if !BoundLabels::new(Some(certificate), rights.binding(bearer)).admits(&hello.cell) {
+            if !rights.bound_labels_by(certificate).admits(&hello.cell) {
                 return Err(PeerRejection::Cell(hello.cell.clone()));
             }
         }

@@ -341,7 +341,7 @@ impl MemberRegistry {
         } else {
             self.shown().get(&node).map(|(certificate, _)| certificate.clone())
         };
-        BoundLabels::new(shown.as_ref(), rights.binding(node))
+        shown.map_or_else(|| rights.bound_labels(node), |shown| rights.bound_labels_by(&shown))
     }
 
     /// Blocks until the members' versions are written to their file.

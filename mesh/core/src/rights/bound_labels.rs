@@ -1,4 +1,5 @@
-//! The labels that a member has whatever it states itself: those of its invitation, and over them those of an admin.
+//! The labels that a member has whatever it states itself: those of its invitation, and over them those of an admin. In a
+//! hardened mesh it has no others.
 //!
 //! A move changes the bound site at once, but the member hears of it later, and then hands its data over. Until it has
 //! restarted, it is admitted at the site that it is leaving, and counts as a node of that site.
@@ -6,16 +7,32 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::{CellName, Labels, NodeId};
-use wattle_contracts::record::{MemberBinding, StoreInstance};
+use wattle_contracts::record::{Hardening, MemberBinding, StoreInstance};
 use wattle_contracts::trust::NodeCertificate;
 
 use super::Rights;
+
+/// The start of the labels in which a node reports its state. They give access to nothing.
+pub const RESERVED_LABEL_PREFIX: &str = "wattle.";
 
 /// The bound labels of one member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BoundLabels {
     labels: Labels,
     former_sites: BTreeSet<CellName>,
+    claims: Claims,
+}
+
+/// The effect of the labels that a member states itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Claims {
+    /// They count, unless they are bound otherwise.
+    #[default]
+    Counted,
+    /// They don't count, so a member without a bound site is at the default one.
+    Ignored,
+    /// They don't count, and the member's invitation is not known yet.
+    AwaitingRecord,
 }
 
 impl BoundLabels {
@@ -23,13 +40,34 @@ impl BoundLabels {
     pub fn new(certificate: Option<&NodeCertificate>, binding: Option<&MemberBinding>) -> Self {
         let invitation = certificate.and_then(|certificate| certificate.invitation.as_ref());
         let labels = invitation.map(|one| one.body.labels.clone()).unwrap_or_default();
-        let mut bound = Self { labels, former_sites: BTreeSet::new() };
+        let mut bound = Self { labels, ..Self::default() };
 
         let binding = binding.filter(|it| certificate.is_none_or(|one| it.applies_to(one)));
         if let Some(binding) = binding {
             bound.labels.extend(binding.labels.clone());
             bound.former_sites.clone_from(&binding.former_sites);
         }
+        bound
+    }
+
+    /// Like [`Self::new`], for the member with the first id `member` in a mesh that may be hardened.
+    pub fn in_mesh(
+        hardening: Option<&Hardening>,
+        member: NodeId,
+        certificate: Option<&NodeCertificate>,
+        binding: Option<&MemberBinding>,
+    ) -> Self {
+        let mut bound = Self::new(certificate, binding);
+        let Some(hardening) = hardening else { return bound };
+
+        let confirmed = hardening.confirmed_of(member);
+        let confirmed = confirmed.filter(|it| certificate.is_none_or(|one| it.applies_to(one)));
+        for (key, value) in confirmed.iter().flat_map(|it| &it.labels) {
+            bound.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+
+        let is_known = certificate.is_some() || confirmed.is_some_and(|it| it.invitation.is_none());
+        bound.claims = if is_known { Claims::Ignored } else { Claims::AwaitingRecord };
         bound
     }
 
@@ -40,7 +78,10 @@ impl BoundLabels {
 
     /// The site where it belongs, if that is bound.
     pub fn site(&self) -> Option<CellName> {
-        self.labels.get(CellName::LABEL)?.parse().ok()
+        match self.labels.get(CellName::LABEL) {
+            Some(site) => site.parse().ok(),
+            None => (self.claims == Claims::Ignored).then(CellName::default),
+        }
     }
 
     /// Whether an admin has moved it away from `site`.
@@ -50,13 +91,25 @@ impl BoundLabels {
 
     /// Whether it may take part in the mesh as a node of `site`.
     pub fn admits(&self, site: &CellName) -> bool {
-        self.labels.get(CellName::LABEL).is_none_or(|bound| bound == site.as_str())
-            || self.is_moved_from(site)
+        let is_its_site = match (self.labels.get(CellName::LABEL), self.claims) {
+            (Some(bound), _) => bound == site.as_str(),
+            (None, Claims::Counted) => true,
+            (None, Claims::Ignored) => site.as_str() == CellName::DEFAULT,
+            (None, Claims::AwaitingRecord) => false,
+        };
+        is_its_site || self.is_moved_from(site)
     }
 
     /// Overrides the `stated` labels of the member, which runs as a node of `site`.
     pub fn apply(&self, stated: &mut Labels, site: &CellName) {
         let is_leaving = self.is_moved_from(site);
+        stated.retain(|key, value| {
+            if is_leaving && key == CellName::LABEL {
+                return value == site.as_str();
+            }
+            self.claims == Claims::Counted || key.starts_with(RESERVED_LABEL_PREFIX)
+        });
+
         let bound = self.labels.iter().filter(|(key, _)| !is_leaving || *key != CellName::LABEL);
         stated.extend(bound.map(|(key, value)| (key.clone(), value.clone())));
     }
@@ -80,8 +133,19 @@ impl Rights {
 
     /// The bound labels of `node`, as far as the records have them.
     pub fn bound_labels(&self, node: NodeId) -> BoundLabels {
-        let certificate = self.admitted(self.first(node)).map(|one| &one.first_certificate);
-        BoundLabels::new(certificate, self.binding(node))
+        let first = self.first(node);
+        let certificate = self.admitted(first).map(|one| &one.first_certificate);
+        BoundLabels::in_mesh(self.hardening(), first, certificate, self.binding(node))
+    }
+
+    /// The bound labels of a node that presents `shown`, a proven certificate that may not be recorded yet.
+    pub fn bound_labels_by(&self, shown: &NodeCertificate) -> BoundLabels {
+        let first = self.first(shown.body.node);
+        // A certificate that the authority has issued since then lacks the invitation, whose labels still hold.
+        let recorded = self.admitted(first).map(|one| &one.first_certificate);
+        let recorded = recorded.filter(|_| self.is_hardened() && shown.invitation.is_none());
+        let certificate = recorded.unwrap_or(shown);
+        BoundLabels::in_mesh(self.hardening(), first, Some(certificate), self.binding(first))
     }
 
     /// The binding that an admin changes and signs in order to bind `node` to further labels.
