@@ -31,6 +31,7 @@ mod uses;
 mod values;
 mod window;
 mod write;
+mod writers;
 mod written;
 
 use std::collections::BTreeMap;
@@ -136,6 +137,8 @@ pub struct ManifestProvider {
     pub replication: Option<Box<crate::record::Replication>>,
     /// Whether bundles carry a read-only copy of an embedded store from an offline site to its office.
     pub office_copy: bool,
+    /// The labels of the nodes that may change an embedded store; `None` for all.
+    pub writers: Option<LabelSelector>,
     /// The history and the read-only copies of an embedded store.
     pub followers: Option<Box<crate::record::FollowerSpec>>,
 }
@@ -153,6 +156,7 @@ impl ManifestProvider {
             retain_millis: None,
             outbox: None,
             replication: None,
+            writers: None,
             office_copy: false,
             followers: None,
         }

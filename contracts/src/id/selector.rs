@@ -75,6 +75,11 @@ impl LabelSelector {
         self.0.iter().all(|(key, own)| other.0.get(key).is_none_or(|all| !all.is_disjoint(own)))
     }
 
+    /// Whether it selects every node that `other` selects.
+    pub fn includes(&self, other: &Self) -> bool {
+        self.0.iter().all(|(key, own)| other.0.get(key).is_some_and(|all| all.is_subset(own)))
+    }
+
     /// The selector of the nodes that both select.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {

@@ -226,6 +226,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     let replication = super::replication::parse(at, raw, &kind)?;
     let followers = super::followers::parse(at, raw, &kind)?;
     let outbox = raw.outbox.as_ref().map(|name| parsed(at, name)).transpose()?;
+    let writers = super::writers::parse(at, raw, &kind, replication.as_deref())?;
     if let Some(copy) = raw.office_copy.as_ref().filter(|_| !kind.is_stateful()) {
         let why = "only embedded key-value, SQL and blob stores have `office_copy`";
         return Err(at.error(copy.span(), why));
@@ -244,6 +245,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
             .transpose()?,
         outbox,
         replication,
+        writers,
         office_copy: raw.office_copy.as_ref().is_some_and(|copy| *copy.get_ref()),
         followers,
     })

@@ -182,6 +182,9 @@ pub(super) struct RawProvider {
     /// For an even number of replicas: the labels of a node that gets one more vote.
     #[schemars(default, schema_with = "schema::selector")]
     pub(super) tiebreaker: Option<Spanned<RawSelector>>,
+    /// The labels of the nodes that may change an embedded store. Default: all nodes.
+    #[schemars(default, schema_with = "schema::selector")]
+    pub(super) writers: Option<Spanned<RawSelector>>,
     /// Whether bundles bring a copy of an offline site's store to its office.
     pub(super) office_copy: Option<Spanned<bool>>,
     /// Keeps the earlier states of an embedded store, for `--at`.

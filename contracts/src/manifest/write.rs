@@ -118,6 +118,7 @@ impl Manifest {
             super::queue_limits::write(out, provider)?;
             provider.replication.iter().try_for_each(|one| super::replication::write(out, one))?;
             provider.followers.iter().try_for_each(|one| super::followers::write(out, one))?;
+            provider.writers.iter().try_for_each(|labels| selector(out, "writers", labels))?;
             if provider.office_copy {
                 writeln!(out, "office_copy = true")?;
             }

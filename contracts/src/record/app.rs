@@ -146,6 +146,9 @@ pub struct ProviderSpec {
     /// The replicas of an embedded store. Its home then only creates the first one. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub replication: Option<Box<super::Replication>>,
+    /// The labels of the nodes that may change an embedded store; `None` for all. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub writers: Option<LabelSelector>,
     /// Whether bundles carry a read-only copy of an embedded store from an offline site to its office. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::in_text")]
     pub office_copy: bool,
@@ -167,6 +170,7 @@ impl ProviderSpec {
             retain_millis: None,
             outbox: None,
             replication: None,
+            writers: None,
             office_copy: false,
             followers: None,
         }

@@ -217,6 +217,7 @@ impl App {
     pub fn needs_release_0_4(&self) -> bool {
         !self.site.is_empty()
             || self.providers.values().any(|spec| spec.retain_millis.is_some())
+            || self.providers.values().any(|spec| spec.writers.is_some())
             || self.providers.values().any(|spec| spec.followers.is_some())
             || self.subscriptions.iter().any(|spec| !spec.retries.is_empty())
             || self.uses_messaging_0_2()

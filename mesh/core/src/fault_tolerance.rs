@@ -214,6 +214,7 @@ pub(crate) mod tests {
             retain_millis: None,
             outbox: None,
             replication: None,
+            writers: None,
             office_copy: false,
             followers: None,
         };

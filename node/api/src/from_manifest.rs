@@ -65,6 +65,7 @@ pub fn app(
                 retain_millis: declared.retain_millis,
                 outbox: declared.outbox.clone(),
                 replication: declared.replication.clone(),
+                writers: declared.writers.clone(),
                 office_copy: declared.office_copy,
                 followers: declared.followers.clone(),
             },

@@ -111,6 +111,7 @@ mod tests {
             retain_millis: None,
             outbox: None,
             replication: None,
+            writers: None,
             office_copy: false,
             followers: None,
         };

@@ -129,6 +129,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
                 retain_millis: provider.retain_millis,
                 outbox: provider.outbox,
                 replication: provider.replication.clone(),
+                writers: provider.writers.clone(),
                 office_copy: provider.office_copy,
                 followers: provider.followers.clone(),
             },

@@ -35,6 +35,8 @@ pub(super) struct OpenProvider {
     outbox: Option<LocalName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replication: Option<Box<Replication>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    writers: Option<LabelSelector>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     office_copy: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,6 +55,7 @@ impl From<ProviderSpec> for OpenProvider {
             retain_millis,
             outbox,
             replication,
+            writers,
             office_copy,
             followers,
         } = spec;
@@ -85,6 +88,7 @@ impl From<ProviderSpec> for OpenProvider {
             retain_millis,
             outbox,
             replication,
+            writers,
             office_copy,
             followers,
         }
@@ -108,6 +112,7 @@ impl From<OpenProvider> for ProviderSpec {
             retain_millis,
             outbox,
             replication,
+            writers,
             office_copy,
             followers,
         } = provider;
@@ -134,6 +139,7 @@ impl From<OpenProvider> for ProviderSpec {
             retain_millis,
             outbox,
             replication,
+            writers,
             office_copy,
             followers,
         }

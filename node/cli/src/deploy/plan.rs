@@ -150,6 +150,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 retain_millis: spec.retain_millis,
                 outbox: spec.outbox.clone(),
                 replication: spec.stated_replication(),
+                writers: spec.writers.clone(),
                 office_copy: spec.office_copy,
                 followers: spec.followers.clone(),
             },

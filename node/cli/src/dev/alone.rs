@@ -28,6 +28,7 @@ pub(super) fn alone(written: &Manifest) -> Manifest {
     for provider in manifest.providers.values_mut() {
         (provider.on, provider.per, provider.replication) = (LabelSelector::new(), None, None);
         provider.followers = None;
+        provider.writers = None;
         if let ProviderKind::Backend(backend) = &provider.kind
             && let Some(embedded) = ProviderKind::embedded(&backend.contract)
         {

@@ -108,6 +108,7 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
         retain_millis: None,
         outbox: None,
         replication: None,
+        writers: None,
         office_copy: false,
         followers: None,
     };
