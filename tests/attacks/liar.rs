@@ -11,7 +11,7 @@ use wattle_contracts::call::{
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::RecordKey;
-use wattle_contracts::trust::NodeCertificate;
+use wattle_contracts::trust::{NodeCertificate, Token};
 use wattle_mesh_net::{
     About, ArtifactSource, BodyStream, HostDirectory, LoadedRecords, Mesh, MeshConfig, PeerService,
     RecordStore, Reply, StoreError, WallClock,
@@ -22,6 +22,7 @@ use wattle_tests::{TestMesh, TestNode};
 /// A bare mesh peer without a daemon.
 pub(crate) struct Liar {
     pub(crate) mesh: Mesh,
+    pub(crate) key: Arc<SigningKey>,
 }
 
 /// Serves nothing and stores nothing.
@@ -62,20 +63,50 @@ impl Liar {
         let node = NodeId::from_bytes(key.public());
         let certificate =
             NodeCertificate::issue(&authority, node, WallClock::default().now(), None).unwrap();
-        let mut config = MeshConfig::new(Arc::new(key), certificate);
+        Self::start(key, certificate, at, |config| {
+            config.about.labels.insert("name".into(), name.into());
+        })
+        .await
+    }
+
+    /// Joins by an invitation with these `labels`, which it states unless `alter` changes them.
+    pub(crate) async fn invited(
+        mesh: &TestMesh,
+        labels: &str,
+        at: &TestNode,
+        alter: impl FnOnce(&mut MeshConfig),
+    ) -> Self {
+        let token = Token::from_text(&mesh.invite(["--labels", labels]).await.token).unwrap();
+        let key = SigningKey::generate().unwrap();
+        let invitation = token.invitation.clone();
+        let now = WallClock::default().now();
+        let certificate =
+            NodeCertificate::by_invitation(invitation, &token.key().unwrap(), &key, now).unwrap();
+        Self::start(key, certificate, at, |config| {
+            config.about.labels.clone_from(&token.invitation.body.labels);
+            alter(config);
+        })
+        .await
+    }
+
+    async fn start(
+        key: SigningKey,
+        certificate: NodeCertificate,
+        at: &TestNode,
+        alter: impl FnOnce(&mut MeshConfig),
+    ) -> Self {
+        let key = Arc::new(key);
+        let mut config = MeshConfig::new(Arc::clone(&key), certificate);
         config.listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
         config.mdns = false;
         config.host_directory = HostDirectory::Off;
         let addresses = at.nodes().await.get(at.id()).unwrap().addresses.clone();
         let local = addresses.iter().find(|address| address.contains("127.0.0.1"));
         config.join = vec![local.unwrap_or(&addresses[0]).parse().unwrap()];
-        config.about = About {
-            labels: [("name".to_owned(), name.to_owned())].into(),
-            version: "0.1.0".into(),
-            http: None,
-        };
+        config.about = About { version: "0.1.0".into(), ..About::default() };
+        alter(&mut config);
         let mesh = Mesh::start(config, Arc::new(Nothing), Arc::new(Nothing)).await.unwrap();
-        Self { mesh }
+        Self { mesh, key }
     }
 
     pub(crate) fn id(&self) -> String {

@@ -11,4 +11,5 @@ mod guests;
 mod liar;
 mod outside;
 mod people;
+mod stolen_till;
 mod taken_over;

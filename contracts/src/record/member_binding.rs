@@ -24,12 +24,21 @@ pub struct MemberBinding {
     /// The sites that it was moved from. It may still be there, until it has heard of the move and handed its data over.
     #[serde(default)]
     pub former_sites: BTreeSet<CellName>,
+    /// Those of the former sites to which it is no longer admitted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub barred_sites: BTreeSet<CellName>,
 }
 
 impl MemberBinding {
     /// A binding to no labels.
     pub fn new(member: NodeId, invitation: Option<InviteKey>) -> Self {
-        Self { member, invitation, labels: Labels::new(), former_sites: BTreeSet::new() }
+        Self {
+            member,
+            invitation,
+            labels: Labels::new(),
+            former_sites: BTreeSet::new(),
+            barred_sites: BTreeSet::new(),
+        }
     }
 
     /// Moves the member from one site to another.
@@ -37,6 +46,12 @@ impl MemberBinding {
         self.labels.insert(CellName::LABEL.into(), to.to_string());
         self.former_sites.insert(from.clone());
         self.former_sites.remove(to);
+        self.barred_sites.remove(to);
+    }
+
+    /// Bars the member from all its former sites.
+    pub fn confirm_arrival(&mut self) {
+        self.barred_sites.clone_from(&self.former_sites);
     }
 
     /// Whether it counts for the member while that has `certificate`.

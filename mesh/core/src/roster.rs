@@ -8,6 +8,7 @@
 mod closed;
 pub mod closing;
 mod descriptions;
+mod exposure;
 mod moves;
 mod names;
 pub mod rebuild;
@@ -27,6 +28,7 @@ use crate::cells::listing;
 use crate::rights::Rights;
 pub use closed::ClosedSites;
 pub use descriptions::{Description, Descriptions};
+pub use exposure::{SharedKind, SharedPart};
 pub use moves::{MoveFacts, MoveRefusal, PendingMove};
 pub use names::{NameError, SiteNames};
 pub use titles::{SiteTitles, quoted};
@@ -68,6 +70,8 @@ pub struct RosterMember {
     pub bound: Labels,
     /// The labels that only the node itself has stated.
     pub claimed: Labels,
+    /// The same in a hardened mesh, where they don't count.
+    pub ignored: Labels,
 }
 
 impl Roster {
@@ -171,7 +175,9 @@ impl Roster {
         let bound = bound.labels().clone();
         let mut claimed = description.labels;
         claimed.retain(|label, _| !bound.contains_key(label));
-        let member = RosterMember { name: description.name, bound, claimed };
+        let ignored =
+            if rights.is_hardened() { std::mem::take(&mut claimed) } else { Labels::new() };
+        let member = RosterMember { name: description.name, bound, claimed, ignored };
 
         // The site of a revoked member may still have data, so it keeps its id.
         let is_revoked = rights.is_expelled(node);

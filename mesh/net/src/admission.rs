@@ -100,6 +100,11 @@ pub(super) enum PeerRejection {
     #[error("its {word} is for a different cell than `{0}`", word = Reason::Invitation)]
     Cell(CellName),
     #[error(
+        "the mesh is hardened, so the site `{0}` must be in the node's {word} (--labels cell={0})",
+        word = Reason::Invitation
+    )]
+    UnboundCell(CellName),
+    #[error(
         "it sent an invalid admission message for version {ours} of the protocol: {0}",
         ours = NEWEST
     )]
@@ -266,7 +271,12 @@ impl AdmissionHandler {
         let rights = self.registry.rights();
         for certificate in [&hello.certificate, &certificate] {
             if !rights.bound_labels_by(certificate).admits(&hello.cell) {
-                return Err(PeerRejection::Cell(hello.cell.clone()));
+                let rejection = if rights.is_hardened() {
+                    PeerRejection::UnboundCell
+                } else {
+                    PeerRejection::Cell
+                };
+                return Err(rejection(hello.cell.clone()));
             }
         }
         self.registry.admit(bearer, &hello.certificate, now)?;

@@ -55,6 +55,8 @@ pub(super) enum MembershipEnded {
     NotAMember(#[from] NotAMember),
     #[error(transparent)]
     NodeCertificate(#[from] NodeCertificateError),
+    #[error("no invitation or admin has bound it to the site `{0}`")]
+    OtherSite(CellName),
 }
 
 impl MemberRegistry {
@@ -147,9 +149,14 @@ impl MemberRegistry {
         self.versions.hear(said, |node| self.is_member(node, now));
     }
 
-    /// The newest protocol version that `node` last reported.
+    /// The newest protocol version that `node` last reported, or [`Self::least_version`].
     pub(super) fn reads(&self, node: NodeId) -> u16 {
-        self.versions.of(node)
+        self.versions.of(node).max(self.least_version())
+    }
+
+    /// The version that every member is held to, so that none escapes a check by reporting an older one.
+    fn least_version(&self) -> u16 {
+        if self.rights().is_hardened() { wire::RELEASE_0_4 } else { wire::VERSION }
     }
 
     /// Whether `node` has ever reported a protocol version.
@@ -263,6 +270,18 @@ impl MemberRegistry {
         self.status(node, now).unwrap_or_else(|| {
             if self.is_revoked(node) { Err(NotAMember::Revoked.into()) } else { Ok(()) }
         })
+    }
+
+    /// Checks that a connected peer still belongs to the site that it stated at its admission.
+    pub(super) fn check_site(&self, node: NodeId) -> Result<(), MembershipEnded> {
+        let rights = self.rights();
+        let site = self.cells.of(node);
+        let is_elsewhere =
+            |(shown, _): &(NodeCertificate, Instant)| !rights.bound_labels_by(shown).admits(&site);
+        if rights.is_hardened() && self.shown().get(&node).is_some_and(is_elsewhere) {
+            return Err(MembershipEnded::OtherSite(site));
+        }
+        Ok(())
     }
 
     /// Whether `node` is a member, according to a certificate presented here or its membership
@@ -381,6 +400,9 @@ impl MemberRegistry {
 
 impl Host for MemberRegistry {
     fn behind(&self, version: u16, now: UnixMillis) -> Vec<NodeId> {
+        if version <= self.least_version() {
+            return Vec::new();
+        }
         // There are leaves only after all members have read this version.
         if version <= wire::RELEASE_0_3 && self.is_in_leaf.load(Ordering::Relaxed) {
             return Vec::new();

@@ -2,6 +2,7 @@
 
 mod bundles;
 mod closings;
+mod hardening;
 mod machine;
 mod messages;
 mod network;
@@ -72,6 +73,7 @@ impl Doctor {
                 findings.extend(messages::gaps(&holders, &nodes));
                 let roster = fetch_roster(&client).await.ok();
                 findings.extend(roster.iter().flat_map(closings::due));
+                findings.extend(roster.iter().flat_map(hardening::check));
                 if let Some(roster) = &roster
                     && let Ok(known) = KnownValues::fetch(&client).await
                 {

@@ -20,6 +20,7 @@ mod demo;
 mod deploy;
 mod dev;
 mod doctor;
+mod harden;
 mod help;
 mod history;
 mod import;

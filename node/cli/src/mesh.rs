@@ -16,6 +16,7 @@ use wattle_node_local::data_dir;
 use wattle_node_local::timestamp;
 
 use super::NodeArgs;
+use super::harden::Harden;
 use super::operator::{causal_context, put};
 use super::output::{print, print_outcome, rfc3339};
 use super::revoke::replacement::member_id;
@@ -35,6 +36,8 @@ pub(super) enum MeshVerb {
     Renew(Renew),
     /// Let a node renew the certificates of members, without the mesh's key.
     Renewer(Renewer),
+    /// Turn on the checks that confine the thief of a machine to its site.
+    Harden(Harden),
     Rotate(Rotate),
     Upgrade(Box<UpgradeArgs>),
     /// Show which failures of machines and lines the apps survive.
@@ -102,6 +105,7 @@ impl MeshVerb {
             Self::Admit(verb) => verb.run(),
             Self::Renew(verb) => verb.run().await,
             Self::Renewer(verb) => verb.run().await,
+            Self::Harden(verb) => verb.run().await,
             Self::Rotate(verb) => verb.run().await,
             Self::Upgrade(verb) => verb.run().await,
             Self::Survive(verb) => verb.run().await,

@@ -25,7 +25,7 @@ use clap::Subcommand;
 pub(crate) use self::add::find_or_add;
 pub(crate) use self::args::{SiteArgs, SiteLabel, declared_app, listed};
 pub(crate) use self::flag::resolve_flags;
-pub(crate) use self::roster::{Consent, NamedSite, fetch_roster, quoted, record_name};
+pub(crate) use self::roster::{Consent, NamedSite, fetch_roster, member_name, quoted, record_name};
 pub(crate) use self::survey::fetch_machines;
 pub(crate) use self::values::KnownValues;
 

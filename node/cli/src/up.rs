@@ -32,10 +32,11 @@ use options::Options;
 pub(super) use options::label;
 
 /// The flags that are not saved as settings: they apply to one start, or are needed only once.
-const NO_SETTINGS: [&str; 10] = [
+const NO_SETTINGS: [&str; 11] = [
     "data",
     "detach",
     "dev",
+    "harden",
     "help",
     "invite",
     "mesh-key",

@@ -20,6 +20,7 @@ pub const RESERVED_LABEL_PREFIX: &str = "wattle.";
 pub struct BoundLabels {
     labels: Labels,
     former_sites: BTreeSet<CellName>,
+    barred_sites: BTreeSet<CellName>,
     claims: Claims,
 }
 
@@ -46,6 +47,7 @@ impl BoundLabels {
         if let Some(binding) = binding {
             bound.labels.extend(binding.labels.clone());
             bound.former_sites.clone_from(&binding.former_sites);
+            bound.barred_sites.clone_from(&binding.barred_sites);
         }
         bound
     }
@@ -97,12 +99,16 @@ impl BoundLabels {
             (None, Claims::Ignored) => site.as_str() == CellName::DEFAULT,
             (None, Claims::AwaitingRecord) => false,
         };
-        is_its_site || self.is_moved_from(site)
+        is_its_site || self.is_leaving(site)
+    }
+
+    fn is_leaving(&self, site: &CellName) -> bool {
+        self.is_moved_from(site) && !self.barred_sites.contains(site)
     }
 
     /// Overrides the `stated` labels of the member, which runs as a node of `site`.
     pub fn apply(&self, stated: &mut Labels, site: &CellName) {
-        let is_leaving = self.is_moved_from(site);
+        let is_leaving = self.is_leaving(site);
         stated.retain(|key, value| {
             if is_leaving && key == CellName::LABEL {
                 return value == site.as_str();

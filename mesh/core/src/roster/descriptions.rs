@@ -37,7 +37,7 @@ impl Description {
     /// The description in the labels that a node announces.
     pub fn of_labels(mut labels: Labels) -> Self {
         let name = names::take(&mut labels);
-        labels.retain(|label, _| !label.starts_with("wattle."));
+        labels.retain(|label, _| !label.starts_with(crate::rights::RESERVED_LABEL_PREFIX));
         Self { name, labels }
     }
 }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use wattle_contracts::id::{InviteKey, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    CellMember, DrainReport, Hlc, MemberBinding, MembershipRecord, Revocation, Revoked,
+    CellMember, DrainReport, Hardening, Hlc, MemberBinding, MembershipRecord, Revocation, Revoked,
     SiteHandover, Summary,
 };
 use wattle_contracts::trust::{
@@ -155,6 +155,7 @@ fn labels_that_no_invitation_binds_are_only_claimed() {
     let roster = roster(&[admission(2, 40, &[("cell", "north")]), summary("north", 2, "till-1")]);
 
     let expected = RosterMember {
+        ignored: Labels::new(),
         name: Some("till-1".into()),
         bound: labels(&[("cell", "north")]),
         claimed: labels(&[("role", "till")]),
@@ -272,4 +273,60 @@ proptest! {
         let shuffled: Vec<Record> = order.iter().map(|place| records[*place].clone()).collect();
         prop_assert_eq!(roster(&shuffled), roster(&records));
     }
+}
+
+/// The record that makes `hq` central, and confirms that site for `member`, who joined by `invitation`.
+fn hardening(member: u8, invitation: u8) -> Record {
+    let invitation = InviteKey::from_bytes(key(invitation).public());
+    let mut confirmed = MemberBinding::new(node(member), Some(invitation));
+    confirmed.labels = labels(&[("cell", "hq")]);
+    let settings = Hardening { confirmed: vec![confirmed], ..Hardening::new([cell("hq")]) };
+    sign(AUTHORITY, Hardening::key(), settings.to_body())
+}
+
+#[test]
+fn in_a_hardened_mesh_only_signed_labels_count() {
+    let records = [
+        admission(2, 40, &[]),
+        admission(3, 41, &[("cell", "north")]),
+        admission(4, 40, &[]),
+        hardening(2, 40),
+    ];
+    let rights = rights(&records);
+    let [office, till, unbound, unknown] = [2, 3, 4, 5].map(node);
+
+    let sites = [office, till, unbound, unknown].map(|node| rights.site_of(node));
+    assert_eq!(sites, [Some(cell("hq")), Some(cell("north")), Some(cell("default")), None]);
+    let speaks = [office, till, unbound, unknown].map(|it| rights.speaks_for(it, &cell("south")));
+    assert_eq!(speaks, [true, false, false, false]);
+
+    let stated = labels(&[("cell", "hq"), ("zone", "cards")]);
+    assert_eq!(rights.labels_of(till, &stated), labels(&[("cell", "north")]));
+    assert_eq!(rights.labels_of(unknown, &stated), Labels::new());
+}
+
+#[test]
+fn a_later_invitation_ends_the_labels_that_the_hardening_confirmed() {
+    assert!(!rights(&[admission(2, 41, &[]), hardening(2, 40)]).is_central(node(2)));
+}
+
+#[test]
+fn a_confirmed_move_ends_the_admission_to_the_former_site_until_the_member_returns() {
+    let admitted = admission(2, 40, &[("cell", "north")]);
+    let mut binding = rights(std::slice::from_ref(&admitted)).binding_to_change(node(2));
+    let sites_of = |binding: &MemberBinding| {
+        let rights = rights(&[admitted.clone(), sign(AUTHORITY, binding.key(), binding.to_body())]);
+        ["north", "south", "west"].map(|id| rights.is_at(node(2), &cell(id)))
+    };
+
+    binding.move_between(&cell("north"), &cell("south"));
+    binding.confirm_arrival();
+    assert_eq!(sites_of(&binding), [false, true, false]);
+
+    binding.move_between(&cell("south"), &cell("west"));
+    assert_eq!(sites_of(&binding), [false, true, true]);
+
+    binding.move_between(&cell("west"), &cell("north"));
+    binding.move_between(&cell("north"), &cell("south"));
+    assert_eq!(sites_of(&binding), [true, true, true]);
 }

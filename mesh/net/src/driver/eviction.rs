@@ -52,7 +52,7 @@ impl Driver {
         let known: BTreeSet<NodeId> =
             connected.iter().copied().chain(self.registry.shown_here()).collect();
         for node in known {
-            match self.registry.check(node, wall) {
+            match self.registry.check(node, wall).and_then(|()| self.registry.check_site(node)) {
                 Ok(()) => came.extend(self.registry.unwritten(node)),
                 Err(why) if connected.contains(&node) => self.evict(node, &why),
                 Err(_) => {}
@@ -88,9 +88,9 @@ impl Driver {
         let bound = self.registry.labels(node.id);
         // Its old site would otherwise miss it for ever.
         let is_absent = matches!(node.status, NodeStatus::Unreachable | NodeStatus::Left);
-        if is_absent
+        let is_misplaced = self.registry.rights().is_hardened() && !bound.admits(&node.cell);
+        if (is_misplaced || (is_absent && bound.is_moved_from(&node.cell)))
             && !node.is_self
-            && bound.is_moved_from(&node.cell)
             && let Some(site) = bound.site()
         {
             node.cell = site;

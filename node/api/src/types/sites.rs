@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, ConfigName, Labels, NodeId, SiteName};
-use wattle_contracts::record::{MemberBinding, SiteValues, Version};
+use wattle_contracts::record::{Hardening, MemberBinding, SiteValues, Version};
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::roster::SiteNames;
+use wattle_mesh_core::roster::{SharedPart, SiteNames};
 
 use crate::MemberStatus;
 
@@ -20,6 +20,9 @@ pub struct SitesReply {
     /// Whether the responding node is in a leaf, and so lacks the details of the other leaves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// The settings of the mesh, if it is hardened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardening: Option<Hardening>,
 }
 
 impl SitesReply {
@@ -75,8 +78,27 @@ pub struct MemberInfo {
     pub labels: Labels,
     /// The labels that only the node itself has stated.
     pub claimed: Labels,
+    /// The same in a hardened mesh, where they don't count.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub ignored: Labels,
+    /// Whether it has finished a move in a hardened mesh, has no messages left, and is still admitted to a former site.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_arrived: bool,
     /// The record that an admin changes and signs in order to confirm its labels, or to move it.
     pub binding: MemberBinding,
+}
+
+/// The facts that decide whether a mesh can be hardened, and what stays exposed then.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct HardeningFacts {
+    /// The site of the responding node.
+    pub site: CellName,
+    /// Whether only operators may change apps.
+    pub has_operators: bool,
+    /// The names of the members that are not known to run Wattle 0.4.
+    pub outdated: Vec<String>,
+    /// The parts of apps that no single site owns.
+    pub shared: Vec<SharedPart>,
 }
 
 /// Changes to sites, which are checked together: if one is refused, none is made.

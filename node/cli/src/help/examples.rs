@@ -114,6 +114,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("doctor", &["wattle doctor", "wattle doctor --report report.txt"]),
+    ("mesh harden", &["wattle mesh harden", "wattle mesh harden --central hq --stop-after 5"]),
     (
         "mesh survive",
         &[

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::json;
+use wattle_contracts::id::Labels;
+use wattle_node_api::MemberInfo;
 
 use super::ls::PARTIAL;
 use super::roster::{Consent, NamedSite, fetch_roster, member_name};
@@ -30,19 +32,21 @@ impl Confirm {
         let roster = fetch_roster(&client).await?;
         ensure!(!roster.partial, "nothing was confirmed: {PARTIAL}");
         let site = self.site.find_open(&roster)?;
-        let claiming: Vec<_> = site.members.iter().filter(|it| !it.claimed.is_empty()).collect();
+        let is_unconfirmed = |it: &&MemberInfo| !claims(it).is_empty() || it.has_arrived;
+        let claiming: Vec<_> = site.members.iter().filter(is_unconfirmed).collect();
 
         if !claiming.is_empty() {
             let signer = self.signer.read(&self.node)?;
             let mut consequences = format!("These nodes of `{}` will be bound to:\n", site.name);
             for member in &claiming {
                 let name = member_name(member);
-                let _ = writeln!(
-                    consequences,
-                    "  {name} {}: {}",
-                    member.id.short(),
-                    labels(&member.claimed)
-                );
+                let id = member.id.short();
+                if !claims(member).is_empty() {
+                    let _ = writeln!(consequences, "  {name} {id}: {}", labels(claims(member)));
+                }
+                if member.has_arrived {
+                    let _ = writeln!(consequences, "  {name} {id}: this site, and no former one");
+                }
             }
             consequences.push_str(
                 "--label no longer changes these labels then; wattle site move or a new invitation does.",
@@ -51,7 +55,10 @@ impl Confirm {
 
             for member in &claiming {
                 let mut binding = member.binding.clone();
-                binding.labels.extend(member.claimed.clone());
+                binding.labels.extend(claims(member).clone());
+                if member.has_arrived {
+                    binding.confirm_arrival();
+                }
                 put(&client, &signer, binding.key(), binding.to_body()).await?;
             }
         }
@@ -60,4 +67,9 @@ impl Confirm {
         let text = format!("all labels of the nodes of {} are bound\n", site.name);
         print_outcome(self.node.json, &json!({ "id": site.id, "confirmed": confirmed }), &text)
     }
+}
+
+/// The labels that only `member` has stated, whether or not they count in this mesh.
+pub(super) fn claims(member: &MemberInfo) -> &Labels {
+    if member.claimed.is_empty() { &member.ignored } else { &member.claimed }
 }

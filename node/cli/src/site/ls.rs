@@ -5,6 +5,7 @@ use clap::Args;
 use wattle_mesh_core::roster::SiteNames;
 use wattle_node_api::{MemberStatus, RosterSiteInfo, SitesReply};
 
+use super::confirm::claims;
 use super::roster::fetch_roster;
 use crate::NodeArgs;
 use crate::output::{print, print_json, table};
@@ -48,7 +49,7 @@ fn row(site: &RosterSiteInfo, names: &SiteNames) -> [String; 5] {
         format!("{} of {count} alive", has(MemberStatus::Alive))
     };
 
-    let has_claims = site.members.iter().any(|member| !member.claimed.is_empty());
+    let has_claims = site.members.iter().any(|member| !claims(member).is_empty());
     // Two sides of a partition can give one name to two sites.
     let is_ambiguous = site.closed_at.is_none() && names.find(&site.name).is_err();
     let remarks = [

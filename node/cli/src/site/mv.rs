@@ -89,6 +89,13 @@ impl Move {
                 quoted(&to.name)
             )
         };
+        if roster.hardening.is_some() && from.id != to.id {
+            eprintln!(
+                "note: it may still act for its former site. Once it has arrived and delivered its \
+                 messages, end that: wattle site confirm {}",
+                quoted(&to.name)
+            );
+        }
         let outcome = json!({ "node": node.id, "id": to.id, "arrived": has_arrived });
         print_outcome(self.node.json, &outcome, &text)
     }

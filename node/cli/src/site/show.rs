@@ -8,6 +8,7 @@ use wattle_node_api::{
     AppsReply, Client, MemberInfo, RosterSiteInfo, SiteUpdateInfo, SiteUpdateState,
 };
 
+use super::confirm::claims;
 use super::ls::PARTIAL;
 use super::roster::{NamedSite, fetch_roster, member_name, quoted};
 use super::values::KnownValues;
@@ -104,7 +105,7 @@ fn describe(site: &RosterSiteInfo, in_force: &str) -> String {
         let _ = writeln!(text, "\nit has no machine; to invite one: wattle site add {name}");
     }
 
-    if site.members.iter().any(|member| !member.claimed.is_empty()) {
+    if site.members.iter().any(|member| !claims(member).is_empty()) {
         let _ = writeln!(
             text,
             "\nonly the node itself states a claimed label; if they are right: wattle site confirm {}",
@@ -120,11 +121,5 @@ fn row(member: &MemberInfo) -> [String; 5] {
         (Some(status), None) => status.to_string(),
         (None, _) => "unknown".into(),
     };
-    [
-        member_name(member),
-        member.id.short(),
-        status,
-        labels(&member.labels),
-        labels(&member.claimed),
-    ]
+    [member_name(member), member.id.short(), status, labels(&member.labels), labels(claims(member))]
 }

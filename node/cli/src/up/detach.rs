@@ -18,6 +18,7 @@ use super::before::Before;
 use super::joining::{self, Joining};
 use super::proxy::ProxyVariables;
 use super::{Complete, Options, ownership};
+use crate::harden::harden_new;
 use crate::invite;
 use crate::node_args::socket_of;
 use crate::output::print;
@@ -119,6 +120,16 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
         // This also covers an earlier attempt that only created the key.
         let is_new = admission.is_new_mesh;
         admission.is_new_mesh = ownership::claim(&client, authority, &user_keys, is_new).await?;
+    }
+    if complete.options.harden {
+        let (authority, _) = admission.authority.as_ref().context(
+            "the node runs, but its mesh was not created here; to harden it: wattle mesh harden",
+        )?;
+        harden_new(&client, authority.key()).await?;
+        eprintln!(
+            "the mesh is hardened, so a machine has only the labels of its invitation: wattle \
+             invite --labels cell=SITE"
+        );
     }
     // Leaving a flag out does not remove its setting.
     let has_flags = complete.settings.told(&complete.known).next().is_some();

@@ -32,6 +32,9 @@ pub(super) struct Options {
     /// background, as a system or user service if systemd is available.
     #[arg(short, long)]
     pub(super) detach: bool,
+    /// Harden the new mesh, with this node's site as its office.
+    #[arg(long, requires = "detach", conflicts_with_all = ["invite", "paper", "mesh_key"])]
+    pub(super) harden: bool,
     /// Show each setting and its source, without starting the node.
     #[arg(long, conflicts_with = "detach")]
     pub(super) show_settings: bool,

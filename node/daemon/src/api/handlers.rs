@@ -49,6 +49,7 @@ mod bundles;
 mod commands;
 mod config;
 mod describe;
+mod hardening;
 mod history;
 mod lines;
 mod link_warnings;

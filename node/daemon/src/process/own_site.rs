@@ -72,7 +72,7 @@ impl SavedSite {
                 );
             }
             if key == CellName::LABEL
-                && !said.parse::<CellName>().is_ok_and(|site| bound.admits(&site))
+                && !said.parse::<CellName>().is_ok_and(|site| bound.is_moved_from(&site))
             {
                 bail!(
                     "an admin has bound this node to {key}={value}, and --label says {key}={said}: \

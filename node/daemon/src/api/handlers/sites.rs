@@ -13,7 +13,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{SiteRecord as _, SiteValues};
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::closing::DrainProgress;
-use wattle_mesh_core::roster::{RosterMember, SiteState};
+use wattle_mesh_core::roster::{Roster, RosterMember, SiteState};
 use wattle_mesh_net::View;
 use wattle_node_api::{
     ChangeReply, MemberInfo, RosterSiteInfo, SiteChanges, SiteCheckReply, SitesReply,
@@ -31,6 +31,7 @@ pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/v1/sites", get(list).patch(change))
         .route("/v1/sites/values", get(values))
+        .route("/v1/sites/hardening", get(super::hardening::describe))
         .route("/v1/sites/check", post(check))
         .route("/v1/sites/{id}/machines", get(super::site_machines::describe))
 }
@@ -49,7 +50,7 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         members
             .entry(member.site())
             .or_default()
-            .push(describe_member(&view, &rights, node, member));
+            .push(describe_member(&view, &rights, &roster, node, member));
     }
 
     let records = mesh.records();
@@ -89,18 +90,30 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         }
     });
     let sites = sites.collect();
-    Json(SitesReply { mesh: mesh.mesh_id().to_string(), sites, partial: view.is_partial })
-        .into_response()
+    Json(SitesReply {
+        mesh: mesh.mesh_id().to_string(),
+        sites,
+        partial: view.is_partial,
+        hardening: rights.hardening().cloned(),
+    })
+    .into_response()
 }
 
 fn describe_member(
     view: &View,
     rights: &Rights,
+    roster: &Roster,
     node: NodeId,
     member: &RosterMember,
 ) -> MemberInfo {
     let seen = view.node(node).or_else(|| view.departed.get(&node));
     let unseen = || (!view.is_partial).then(|| absent_status(view, &member.site()));
+    let binding = rights.binding_to_change(node);
+    let has_arrived = rights.is_hardened()
+        && binding.former_sites != binding.barred_sites
+        && seen.is_some_and(|seen| seen.cell == member.site() && seen.backlog.is_empty())
+        && !roster.pending_moves().iter().any(|pending| pending.node == node);
+
     MemberInfo {
         id: node,
         name: member.name.clone(),
@@ -108,7 +121,9 @@ fn describe_member(
         last_contact: seen.and_then(|seen| seen.last_contact).map(|at| at.0),
         labels: member.bound.clone(),
         claimed: member.claimed.clone(),
-        binding: rights.binding_to_change(node),
+        ignored: member.ignored.clone(),
+        has_arrived,
+        binding,
     }
 }
 

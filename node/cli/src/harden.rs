@@ -1,0 +1,223 @@
+//! `wattle mesh harden`.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use serde_json::json;
+use wattle_contracts::id::CellName;
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{Hardening, MemberBinding};
+use wattle_mesh_core::roster::{SharedKind, SharedPart};
+use wattle_node_api::{Client, HardeningFacts, MemberInfo, SitesReply};
+
+use crate::NodeArgs;
+use crate::operator::{Signer, put};
+use crate::output::{labels, print_outcome, shown};
+use crate::questions::first_few;
+use crate::site::{Consent, NamedSite, fetch_roster, member_name};
+
+const WHAT_STOPS: &str = "\
+Hardening can't be undone. These stop working:
+  commands that read or change an app's data or messages without an operator's key, also on the node's own machine
+  labels that a node gives itself with --label; put them into its invitation
+  nodes that are older than Wattle 0.4
+  a rollback at one site that stops the others, unless that site is a pilot that you named
+";
+
+#[derive(Args)]
+pub(super) struct Harden {
+    /// A site that may act for all others, such as the office. Repeatable. Default: as before, or this node's site.
+    #[arg(long, value_name = "SITE")]
+    central: Vec<NamedSite>,
+    /// The number of failing sites that stop a rollout or an upgrade. Default: as before, or 3.
+    #[arg(long, value_name = "SITES", value_parser = clap::value_parser!(u32).range(1..))]
+    stop_after: Option<u32>,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    signer: Signer,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl Harden {
+    pub(super) async fn run(self) -> Result<()> {
+        let client = self.node.client()?;
+        let mut plan = HardeningPlan::fetch(&client).await?;
+        if !self.central.is_empty() {
+            let ids = self.central.iter().map(|site| Ok(site.find_open(&plan.roster)?.id.clone()));
+            plan.settings.central = ids.collect::<Result<_>>()?;
+        }
+        plan.settings.stop_after = self.stop_after.unwrap_or(plan.settings.stop_after);
+
+        let is_changed = plan.roster.hardening.as_ref() != Some(&plan.settings);
+        if is_changed {
+            plan.check()?;
+            let signer = self.signer.read(&self.node)?;
+            self.consent.ask(&plan.consequences())?;
+            plan.sign(&client, &signer).await?;
+        } else {
+            plan.exposure().lines().for_each(|line| eprintln!("{}", shown(line)));
+        }
+
+        let Hardening { central, stop_after, .. } = &plan.settings;
+        let outcome =
+            json!({ "central": central, "stop_after": stop_after, "changed": is_changed });
+        let text = format!("the mesh is hardened; {}\n", plan.summary());
+        print_outcome(self.node.json, &outcome, &text)
+    }
+}
+
+/// Hardens a mesh in which nothing can stop working: one with a single node, and no shared part of an app.
+pub(super) async fn harden_new(client: &Client, signer: &SigningKey) -> Result<()> {
+    let plan = HardeningPlan::fetch(client).await?;
+    if plan.roster.hardening.is_some() {
+        return Ok(());
+    }
+
+    ensure!(
+        members(&plan.roster).count() <= 1 && plan.facts.shared.is_empty(),
+        "the node runs, but its mesh is already in use and was not hardened; to see what would \
+         change: wattle mesh harden"
+    );
+    plan.check()?;
+    plan.sign(client, signer).await
+}
+
+/// The settings to sign, and the state of the mesh that they meet.
+struct HardeningPlan {
+    roster: SitesReply,
+    facts: HardeningFacts,
+    settings: Hardening,
+}
+
+impl HardeningPlan {
+    /// The present settings, or else the defaults. Only the first hardening confirms labels: a later claim may be a thief's.
+    async fn fetch(client: &Client) -> Result<Self> {
+        let facts: HardeningFacts = client.get("/v1/sites/hardening").await?;
+        let roster = fetch_roster(client).await?;
+
+        let settings = roster.hardening.clone().unwrap_or_else(|| Hardening {
+            confirmed: members(&roster).filter_map(confirmation).collect(),
+            ..Hardening::new([facts.site.clone()])
+        });
+        Ok(Self { roster, facts, settings })
+    }
+
+    fn check(&self) -> Result<()> {
+        let Self { roster, facts, settings } = self;
+        ensure!(
+            !roster.partial && roster.site(&facts.site).is_none_or(|site| !site.offline),
+            "nothing was changed: this node does not know all sites; run the command at the office"
+        );
+        ensure!(
+            facts.has_operators,
+            "nothing was changed: the mesh has no admin, so every node may change apps. Add one \
+             first: wattle access operator add KEY --name NAME --admin --key mesh.key"
+        );
+        ensure!(
+            facts.outdated.is_empty(),
+            "nothing was changed: hardening needs Wattle 0.4 on every member. These are not known \
+             to have it: {}; upgrade them (wattle mesh upgrade), or revoke those that are gone for \
+             good (wattle access revoke NODE)",
+            shown(&first_few(facts.outdated.clone()))
+        );
+        ensure!(
+            settings.central.contains(&facts.site),
+            "nothing was changed: this node's site would not be central. Add `--central {}`, or \
+             run the command at a site that stays central",
+            NamedSite::Id(facts.site.clone())
+        );
+
+        for keeper in self.parts(SharedKind::KeeperOfSites) {
+            ensure!(
+                keeper.sites.is_subset(&settings.central),
+                "nothing was changed: the tiebreaker or the history of {} holds the data of all \
+                 sites, and may be at {}. Name each such site with --central, or change the manifest",
+                keeper.id,
+                self.names(&keeper.sites)
+            );
+        }
+        Ok(())
+    }
+
+    fn consequences(&self) -> String {
+        let mut text = String::new();
+        if self.roster.hardening.is_none() {
+            text.push_str(WHAT_STOPS);
+        }
+
+        let claims = self.settings.confirmed.iter().filter(|one| !one.labels.is_empty());
+        let claims = claims.map(|claim| {
+            let member = members(&self.roster).find(|it| it.binding.member == claim.member);
+            let name = member.map_or_else(|| "a former member".into(), member_name);
+            format!("{name} {}: {}", claim.member.short(), labels(&claim.labels))
+        });
+        text += &section("These nodes have only claimed their labels, and keep them:", claims);
+
+        text += &self.exposure();
+        let _ = writeln!(text, "The settings will be: {}.", self.summary());
+        text
+    }
+
+    /// The parts through which a site that is not central can still affect the others.
+    fn exposure(&self) -> String {
+        let stores = self.parts(SharedKind::StoreWithoutWriters).map(|store| store.id.to_string());
+        let components = self.parts(SharedKind::Component).filter_map(|component| {
+            let others = &component.sites - &self.settings.central;
+            (!others.is_empty()).then(|| format!("{}, at {}", component.id, self.names(&others)))
+        });
+
+        let stores = section(
+            "These shared stores have no `writers`, so any site that holds or uses one can change it:",
+            stores,
+        );
+        let components = section(
+            "These components serve all sites, and `on` lets them run outside the central ones:",
+            components,
+        );
+        stores + &components
+    }
+
+    fn summary(&self) -> String {
+        let Hardening { central, stop_after, .. } = &self.settings;
+        format!(
+            "central sites: {}; failing sites that stop an update: {stop_after}",
+            self.names(central)
+        )
+    }
+
+    async fn sign(&self, client: &Client, signer: &SigningKey) -> Result<()> {
+        put(client, signer, Hardening::key(), self.settings.to_body()).await
+    }
+
+    fn parts(&self, kind: SharedKind) -> impl Iterator<Item = &SharedPart> {
+        self.facts.shared.iter().filter(move |part| part.kind == kind)
+    }
+
+    fn names(&self, sites: &BTreeSet<CellName>) -> String {
+        let name = |id: &CellName| {
+            self.roster.site(id).map_or_else(|| id.to_string(), |site| site.name.to_string())
+        };
+        sites.iter().map(name).collect::<Vec<_>>().join(", ")
+    }
+}
+
+fn members(roster: &SitesReply) -> impl Iterator<Item = &MemberInfo> {
+    roster.sites.iter().flat_map(|site| &site.members)
+}
+
+/// The entry that confirms the claims of `member`. One without an invitation always gets it, since it may have no record yet.
+fn confirmation(member: &MemberInfo) -> Option<MemberBinding> {
+    let mut entry = MemberBinding::new(member.binding.member, member.binding.invitation);
+    entry.labels.clone_from(&member.claimed);
+    (entry.invitation.is_none() || !entry.labels.is_empty()).then_some(entry)
+}
+
+/// The `items` below their heading; nothing if there are none.
+fn section(heading: &str, items: impl Iterator<Item = String>) -> String {
+    let items: Vec<String> = items.collect();
+    if items.is_empty() { String::new() } else { format!("{heading}\n  {}\n", items.join("\n  ")) }
+}

@@ -1,0 +1,31 @@
+//! The facts that an admin needs before hardening the mesh: `/v1/sites/hardening`.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use wattle_contracts::wire::RELEASE_0_4;
+use wattle_node_api::HardeningFacts;
+use wattle_node_base::state::NodeState;
+
+use super::failure;
+
+pub(super) async fn describe(State(state): State<Arc<NodeState>>) -> Response {
+    let Some(mesh) = state.mesh() else {
+        return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
+    };
+    let outdated = mesh.behind_once_reported(RELEASE_0_4).await;
+
+    let roster = mesh.roster();
+    let records = mesh.records();
+    let apps = records.iter().filter_map(|record| record.app());
+    let facts = HardeningFacts {
+        site: state.cell(),
+        has_operators: state.has_operators(),
+        outdated: outdated.into_iter().map(|node| state.node_name(node)).collect(),
+        shared: apps.flat_map(|app| roster.shared_parts(app)).collect(),
+    };
+    Json(facts).into_response()
+}
