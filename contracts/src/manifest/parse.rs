@@ -398,7 +398,8 @@ impl Names<'_> {
         let component = self.component(&raw.component)?;
         let route = route::paths(self.at, raw, component)?;
         let host = raw.host.as_ref().map_or(Ok(None), |host| route::host(self.at, host))?;
-        Ok(HttpRoute { host, on: selector(self.at, &raw.on)?, ..route })
+        let origins = route::origins(self.at, raw)?;
+        Ok(HttpRoute { host, origins, on: selector(self.at, &raw.on)?, ..route })
     }
 }
 

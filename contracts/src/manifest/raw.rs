@@ -275,6 +275,8 @@ pub(super) struct RawRoute {
     pub(super) path: Option<Text>,
     /// One exact path instead, in which `:name` matches any segment.
     pub(super) pattern: Option<Text>,
+    /// The web pages that may open a WebSocket, such as "https://shop.example". Default: any.
+    pub(super) origins: Option<Spanned<Vec<Text>>>,
     /// The labels of the nodes that serve the route. Default: all.
     #[serde(default)]
     #[schemars(schema_with = "schema::selector")]

@@ -1,5 +1,7 @@
 //! Parses and normalizes HTTP routes.
 
+use std::net::Ipv6Addr;
+
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::position::{ManifestError, Text};
@@ -31,6 +33,7 @@ pub(super) fn paths(
             component,
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
     };
     if raw.path.is_some() {
@@ -81,6 +84,48 @@ pub(super) fn host(at: Text<'_>, raw: &Spanned<String>) -> Result<Option<String>
     Ok(Some(format!("{any}{ascii}")))
 }
 
+/// The `origins` of a route, as browsers write them.
+pub(super) fn origins(at: Text<'_>, raw: &RawRoute) -> Result<Vec<String>, ManifestError> {
+    let Some(origins) = &raw.origins else { return Ok(Vec::new()) };
+    if origins.get_ref().is_empty() {
+        return Err(at.error(origins.span(), "name an origin, or remove `origins` to allow any"));
+    }
+
+    let message = "expected a scheme and a host without a path, such as \"https://shop.example\", \
+                   \"https://*.shop.example\" or \"http://localhost:8080\"";
+    let parse = |text: &Spanned<String>| {
+        origin(text.get_ref()).ok_or_else(|| at.error(text.span(), message))
+    };
+    origins.get_ref().iter().map(parse).collect()
+}
+
+/// Normalizes an origin: lower case, Punycode, and no default port.
+fn origin(text: &str) -> Option<String> {
+    let is_made_of = |text: &str, signs: &str| {
+        !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+    };
+    let (scheme, rest) = text.strip_suffix('/').unwrap_or(text).split_once("://")?;
+    let scheme = is_made_of(scheme, "+-.").then(|| scheme.to_ascii_lowercase())?;
+    let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
+        Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
+        None => (rest, None),
+    };
+
+    let host = if let Some(address) = host.strip_prefix('[') {
+        format!("[{}]", address.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?)
+    } else {
+        let (any, name) = host.strip_prefix("*.").map_or(("", host), |name| ("*.", name));
+        let name = idna::domain_to_ascii(name).ok().filter(|name| is_made_of(name, "-._"))?;
+        format!("{any}{name}")
+    };
+    Some(match (scheme.as_str(), port) {
+        // No page has these, so the route would refuse every browser.
+        ("ws" | "wss", _) => return None,
+        ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
+        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
+    })
+}
+
 /// Rejects a route that is shadowed by an earlier route to another component.
 pub(super) fn check_reachable(
     at: Text<'_>,
@@ -116,6 +161,31 @@ mod tests {
         let manifest = Manifest::parse("a.toml", &text).map_err(|error| error.to_string())?;
         let route = manifest.http[0].clone();
         Ok((route.host, route.path))
+    }
+
+    #[test]
+    fn origins_are_normalized_or_refused() {
+        for (written, normal) in [
+            ("HTTPS://B\u{fc}cher.example:443/", "https://xn--bcher-kva.example"),
+            ("http://*.example:443", "http://*.example:443"),
+            ("http://[0::1]", "http://[::1]"),
+        ] {
+            assert_eq!(super::origin(written).unwrap(), normal);
+        }
+        for list in
+            ["", "'*'", "'null'", "'a.example'", "'https://a/b'", "'https://*'", "'wss://a'"]
+        {
+            route(&format!("origins = [{list}]")).unwrap_err();
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_normalized_origin_stays_the_same(text in "(http|HTTPS)://[aB\u{fc}*.:/80]{0,8}") {
+            if let Some(normal) = super::origin(&text) {
+                assert_eq!(super::origin(&normal), Some(normal));
+            }
+        }
     }
 
     #[test]

@@ -145,6 +145,9 @@ impl Manifest {
             }
             let key = if route.is_pattern { "pattern" } else { "path" };
             writeln!(out, "{key} = {}", quoted(&route.path))?;
+            if !route.origins.is_empty() {
+                writeln!(out, "origins = {}", list(&route.origins))?;
+            }
             selector(out, "on", &route.on)?;
         }
         for subscription in &self.subscriptions {
@@ -497,7 +500,7 @@ mod tests {
                         },
                     },
                 ],
-                http: vec![HttpRoute { host, path, component: name("web"), on, is_pattern: false }],
+                http: vec![HttpRoute { host, path, component: name("web"), on, is_pattern: false, origins: Vec::new() }],
                 subscriptions: vec![SubscriptionSpec {
                     component: name("back"),
                     subjects: vec!["a.>".parse().unwrap()],

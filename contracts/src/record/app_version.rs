@@ -158,6 +158,7 @@ mod tests {
             component,
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
         Record::sign(&key(1), RecordKey::App(app.name.clone()), AT, RecordBody::of_app(app))
             .unwrap()

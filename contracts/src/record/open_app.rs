@@ -221,6 +221,7 @@ impl App {
             || self.providers.values().any(|spec| spec.followers.is_some())
             || self.subscriptions.iter().any(|spec| !spec.retries.is_empty())
             || self.uses_messaging_0_2()
+            || self.http.iter().any(|route| !route.origins.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
             || self.update.as_ref().is_some_and(|update| update.policy.window.is_some())
     }

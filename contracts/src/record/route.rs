@@ -20,6 +20,9 @@ pub struct HttpRoute {
     /// Whether `path` is a [`PathPattern`] instead of a prefix. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::in_text")]
     pub is_pattern: bool,
+    /// The origins of the web pages that may open a WebSocket; empty for any. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
+    pub origins: Vec<String>,
 }
 
 impl HttpRoute {
@@ -27,7 +30,14 @@ impl HttpRoute {
     pub fn from_pattern(component: LocalName, pattern: &str) -> Self {
         let prefix = PathPattern::new(pattern).as_prefix();
         let (path, is_pattern) = (prefix.unwrap_or(pattern).into(), prefix.is_none());
-        Self { host: None, path, component, on: LabelSelector::new(), is_pattern }
+        Self {
+            host: None,
+            path,
+            component,
+            on: LabelSelector::new(),
+            is_pattern,
+            origins: Vec::new(),
+        }
     }
 
     /// The paths that it serves.
@@ -39,6 +49,18 @@ impl HttpRoute {
     pub fn matches(&self, host: &str, path: &str) -> bool {
         self.host.as_deref().is_none_or(|wanted| is_host(wanted, host.trim_end_matches('.')))
             && self.paths().matches(path)
+    }
+
+    /// Whether a web page whose requests have this `Origin` header may open a WebSocket.
+    pub fn allows_origin(&self, origin: &str) -> bool {
+        let matches = |allowed: &String| match (allowed.split_once("://"), origin.split_once("://"))
+        {
+            (Some((allowed_scheme, allowed_host)), Some((scheme, host))) => {
+                allowed_scheme.eq_ignore_ascii_case(scheme) && is_host(allowed_host, host)
+            }
+            _ => false,
+        };
+        self.origins.is_empty() || self.origins.iter().any(matches)
     }
 
     /// The precedence among matching routes: an exact host first, then the longer wildcard host,
@@ -97,6 +119,7 @@ mod tests {
             component: "web".parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         };
         assert!(route(None, "/").matches("a", "/"));
         assert!(route(None, "/").matches("a", "/x/y"));

@@ -216,6 +216,7 @@ mod tests {
             component: component.parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         };
         let routes = [route(None, "/", "web"), route(Some("*.example"), "/api/", "api")];
         let probed = |path: &str| {

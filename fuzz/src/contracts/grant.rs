@@ -69,6 +69,7 @@ fn route(path: &str, asked: &str) {
         component: "web".parse().unwrap(),
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     };
     if route.matches("any", asked) {
         let (path, asked) = (path.trim_end_matches('/'), asked.as_bytes());

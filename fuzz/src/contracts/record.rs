@@ -133,6 +133,7 @@ fn app() -> App {
             component: "basket".parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         }],
         subscriptions: vec![SubscriptionSpec {
             component: "basket".parse().unwrap(),

@@ -170,6 +170,7 @@ mod tests {
             component,
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
         sign(RecordKey::App(name()), millis, RecordBody::of_app(app))
     }

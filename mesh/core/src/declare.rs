@@ -103,7 +103,14 @@ mod tests {
 
     fn route(path: &str) -> HttpRoute {
         let (path, component) = (path.to_owned(), "web".parse().unwrap());
-        HttpRoute { host: None, path, component, on: Default::default(), is_pattern: false }
+        HttpRoute {
+            host: None,
+            path,
+            component,
+            on: Default::default(),
+            is_pattern: false,
+            origins: Vec::new(),
+        }
     }
 
     fn app(name: &str, path: &str) -> App {

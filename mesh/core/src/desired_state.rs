@@ -18,8 +18,8 @@ use wattle_contracts::id::{
 };
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{
-    App, ComponentSpec, Declaration, Hardening, ProviderKind, ProviderSpec, Record, RecordBody,
-    RecordKey, StoreDeletion, Version,
+    App, ComponentSpec, Declaration, Hardening, HttpRoute, ProviderKind, ProviderSpec, Record,
+    RecordBody, RecordKey, StoreDeletion, Version,
 };
 
 use crate::homes::{ElectedStore, HomeDirectory, HomeDirectoryBuilder};
@@ -484,6 +484,16 @@ impl DesiredState {
         path: &str,
         any_node: impl Fn(&LabelSelector) -> bool,
     ) -> Option<&ComponentId> {
+        self.declared_route(host, path, any_node).map(|(_, component)| component)
+    }
+
+    /// Like [`Self::route`], with the declaration of the route.
+    pub fn declared_route(
+        &self,
+        host: &str,
+        path: &str,
+        any_node: impl Fn(&LabelSelector) -> bool,
+    ) -> Option<(&HttpRoute, &ComponentId)> {
         self.routes
             .find_on(&self.labels, host, path, any_node)
             .filter(|_| !self.is_in_closed_site())

@@ -225,6 +225,7 @@ pub(crate) mod tests {
             component: "web".parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
         app
     }

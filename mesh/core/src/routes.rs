@@ -47,20 +47,20 @@ impl Routes {
         found.map(|entry| &entry.component)
     }
 
-    /// The component that answers the request on a `gateway`, for whose labels the apps are localized.
+    /// The route and the component that answer the request on a `gateway`, for whose labels the apps are localized.
     pub(crate) fn find_on(
         &self,
         gateway: &Labels,
         host: &str,
         path: &str,
         any_node: impl Fn(&LabelSelector) -> bool,
-    ) -> Option<&ComponentId> {
+    ) -> Option<(&HttpRoute, &ComponentId)> {
         let is_served = |RouteEntry { route, site_nodes, .. }: &&RouteEntry| {
             route.matches(host, path)
                 && route.on.matches(gateway)
                 && site_nodes.as_ref().is_none_or(|on| on.matches(gateway) || any_node(on))
         };
-        self.0.iter().find(is_served).map(|entry| &entry.component)
+        self.0.iter().find(is_served).map(|entry| (&entry.route, &entry.component))
     }
 
     /// Whether one of them leads to `target` from a gateway with these labels.
@@ -81,6 +81,7 @@ mod tests {
             component: component.parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         };
         app.http = routes.iter().map(route).collect();
         app

@@ -86,6 +86,7 @@ mod tests {
             component: "web".parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         };
         App { http: vec![route], ..App::new("shop".parse().unwrap()) }
     }

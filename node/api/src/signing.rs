@@ -220,6 +220,7 @@ mod tests {
             component: web,
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
         let about = RecordKey::App(before.name.clone());
         let record = Record::sign(
@@ -258,6 +259,7 @@ mod tests {
             component: "thief".parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
         assert!(sign_draft(app("shop", Some(&thief)), &key, &asked, &[]).is_err());
         // The previous version is stored with it.

@@ -5,8 +5,10 @@ mod bad_clients;
 mod chat;
 mod client;
 
+use tokio::net::TcpStream;
+use tokio_tungstenite::client_async;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
-use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Message};
+use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
 use wattle_contracts::websocket::MAX_MESSAGE_BYTES;
 use wattle_tests::certificate::Certificate;
 use wattle_tests::manifest::ManifestText;
@@ -143,4 +145,42 @@ async fn groups_span_cells_unless_the_component_is_per_site() {
     assert_eq!(sender.ask("broadcast room hello").await, "reached 0, missed 0");
     assert!(sender.ask(format!("send {} hello", member.id)).await.contains("Unavailable"));
     assert_eq!(member.ask("broadcast room own").await, "own");
+}
+
+#[tokio::test]
+async fn a_route_with_origins_refuses_the_pages_of_other_websites() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").http().start().await;
+    let text = r#"app = "shop"
+[component.web]
+wasm = "switchboard.wasm"
+[[http]]
+component = "web"
+origins = ["https://Shop.example:443/", "https://*.tills.example"]
+[[http]]
+component = "web"
+path = "/public"
+"#;
+    node.apply(&ManifestText::new(text).write(&mesh, "app.toml").await).await.ok();
+    Client::open(&node, "shop/without-origin").await;
+
+    for (path, origin, status) in [
+        ("/", "https://shop.example", 101),
+        ("/", "https://north.tills.example", 101),
+        ("/", "http://shop.example", 403),
+        ("/", "https://shop.example:8443", 403),
+        ("/", "https://shop.example.other.example", 403),
+        ("/", "https://othertills.example", 403),
+        ("/", "null", 403),
+        ("/public", "https://other.example", 101),
+    ] {
+        let request = ClientRequestBuilder::new(format!("ws://shop{path}").parse().unwrap());
+        let socket = TcpStream::connect(node.http().await).await.unwrap();
+        let found = match client_async(request.with_header("origin", origin), socket).await {
+            Ok((_, response)) => response.status(),
+            Err(Error::Http(response)) => response.status(),
+            Err(error) => panic!("{error}"),
+        };
+        assert_eq!(found.as_u16(), status, "{origin}");
+    }
 }

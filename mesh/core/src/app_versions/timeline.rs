@@ -112,6 +112,7 @@ mod tests {
             component,
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
         app.update = fallback.map(|fallback| {
             let (previous, policy) = (shop(fallback, None), UpdatePolicy::default());

@@ -82,7 +82,14 @@ impl Chain {
             app.providers.insert(id(name).name, spec);
         }
         let (component, on) = (id("till").name, Default::default());
-        app.http.push(HttpRoute { host: None, path: "/".into(), component, on, is_pattern: false });
+        app.http.push(HttpRoute {
+            host: None,
+            path: "/".into(),
+            component,
+            on,
+            is_pattern: false,
+            origins: Vec::new(),
+        });
         let (component, group) = (id("office").name, id("office").name);
         app.subscriptions.push(SubscriptionSpec {
             component,

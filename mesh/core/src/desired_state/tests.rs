@@ -42,6 +42,7 @@ fn shop() -> App {
             component: component.parse().unwrap(),
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         });
     }
     let basket = ComponentSpec {

@@ -47,6 +47,7 @@ fn chain(till: ComponentSpec) -> App {
         component: id(name).name,
         on: pairs(on),
         is_pattern: false,
+        origins: Vec::new(),
     };
     app.http = vec![
         route("/", "till", ""),

@@ -37,6 +37,7 @@ fn app(name: &str, bytes: usize) -> RecordBody {
         path,
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     });
     RecordBody::App(Box::new(app))
 }

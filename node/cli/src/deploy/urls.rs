@@ -148,6 +148,7 @@ mod tests {
             component,
             on: Default::default(),
             is_pattern: false,
+            origins: Vec::new(),
         }
     }
 

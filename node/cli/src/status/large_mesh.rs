@@ -60,7 +60,14 @@ fn chain() -> App {
         });
     }
     let (component, on) = (id("till").name, Default::default());
-    app.http.push(HttpRoute { host: None, path: "/".into(), component, on, is_pattern: false });
+    app.http.push(HttpRoute {
+        host: None,
+        path: "/".into(),
+        component,
+        on,
+        is_pattern: false,
+        origins: Vec::new(),
+    });
     app
 }
 

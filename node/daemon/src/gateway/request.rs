@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, ORIGIN};
 use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
@@ -138,7 +138,7 @@ async fn route(
         tokio::time::sleep(Duration::from_millis(50)).await;
         desired = handler.state.desired();
     }
-    let Some(target) = desired.route(host, path, any_node) else {
+    let Some((route, target)) = desired.declared_route(host, path, any_node) else {
         let message = if desired.is_in_closed_site() {
             "this site is closed".into()
         } else {
@@ -150,6 +150,15 @@ async fn route(
     context.trace = traced.context;
     traced.leads_to(target);
     if websocket::is_requested(request.headers()) {
+        // Browsers always send the header. Any other client could forge it, so its absence is no reason to refuse.
+        let is_allowed =
+            |origin: &HeaderValue| route.allows_origin(origin.to_str().unwrap_or_default());
+        if !request.headers().get_all(ORIGIN).iter().all(is_allowed) {
+            let text =
+                "this page may not open a WebSocket here: it is not among the route's `origins`";
+            return Ok(text_response(StatusCode::FORBIDDEN, text));
+        }
+
         // Boxed, to keep the futures of other requests small.
         return Box::pin(handler.websockets.open(context, target, request, address)).await;
     }

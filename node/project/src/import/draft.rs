@@ -255,6 +255,7 @@ impl Draft {
             host,
             path,
             is_pattern: false,
+            origins: Vec::new(),
             component,
             on: Default::default(),
         });

@@ -41,6 +41,7 @@ fn app(functions: &[&str]) -> Record {
         component,
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     });
     record(RecordKey::App("shop".parse().unwrap()), 1, RecordBody::of_app(app))
 }

@@ -58,6 +58,7 @@ fn a_record_that_is_too_large_is_refused() {
         path: format!("/{}", "x".repeat(Record::MAX_SIZE)),
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     };
     let mut app = App::new("app-1".parse().unwrap());
     app.http.push(route);

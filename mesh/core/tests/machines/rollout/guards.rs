@@ -33,6 +33,7 @@ fn shop(version: u64, to: &str) -> App {
         component: name("web"),
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     });
     shop.links.push(LinkSpec {
         from: name("web"),
@@ -199,6 +200,7 @@ fn a_renamed_component_gets_its_route_in_waves_after_its_probe() {
         component: name("site"),
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     });
     let (mut first, mut second) = (Node::new(0), Node::new(1));
     let app = first.update(shop(1, "a"), renamed);

@@ -18,6 +18,7 @@ fn a_component_is_probed_by_a_request_if_a_route_leads_to_it() {
         component: web.clone(),
         on: Default::default(),
         is_pattern: false,
+        origins: Vec::new(),
     }];
     let StartupProbe::Request(request) = StartupProbe::of(&shop, &policy, &web) else {
         panic!("no request")

@@ -163,6 +163,7 @@ fn the_probed_component_is_on_trial_only_if_it_calls_one_with_a_changed_value() 
             component: office,
             on: LabelSelector::new(),
             is_pattern: false,
+            origins: Vec::new(),
         });
 
         let mut mesh = Chain::new(2, LabelSelector::new());
