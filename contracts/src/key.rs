@@ -31,6 +31,8 @@ pub enum Purpose {
     Invitation,
     /// An operator's access token for a node's API.
     Access,
+    /// The proof that a client of a node's API holds a key.
+    KeyProof,
     /// A call by an operator.
     OperatorCall,
     /// The right of a node to renew certificates, signed by the mesh's authority.
@@ -63,6 +65,7 @@ impl Purpose {
             Purpose::Call => b"wattle call v1\0",
             Purpose::Invitation => b"wattle invitation v1\0",
             Purpose::Access => b"wattle access v1\0",
+            Purpose::KeyProof => b"wattle key proof v1\0",
             Purpose::OperatorCall => b"wattle person v1\0",
             Purpose::Delegation => b"wattle delegation v1\0",
             Purpose::Renewal => b"wattle renewal v1\0",

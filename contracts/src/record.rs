@@ -42,6 +42,7 @@ mod route;
 mod secret;
 mod site;
 mod site_inputs;
+mod site_operator;
 mod site_rebuild;
 mod site_update;
 mod site_values;
@@ -104,6 +105,7 @@ pub use route::{HttpRoute, internal_host_name};
 pub use secret::{SealedKey, Secret};
 pub use site::{Site, SiteClosing, SiteHandover, SiteRecord};
 pub use site_inputs::{InvalidValue, SiteInputs, ValueKind, ValuePlace, ValueUse};
+pub use site_operator::SiteOperator;
 pub use site_rebuild::{RebuildSource, SiteRebuild, StoreRebuild};
 pub use site_update::{
     FailedVersion, PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
@@ -442,6 +444,8 @@ impl Record {
             (key, _) if RestoreOrder::is_key(key) => wire::RELEASE_0_4,
             // An earlier release would make none of its checks.
             (key, _) if Hardening::is_key(key) => wire::RELEASE_0_4,
+            // An earlier release would keep a wider right that this one replaces.
+            _ if SiteOperator::of(self).is_some() => wire::RELEASE_0_4,
             // An earlier release would send it to every site.
             (key, _) if key.addressee().is_some() => wire::RELEASE_0_4,
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {

@@ -3,6 +3,7 @@
 
 mod access;
 mod invitation;
+mod key_proof;
 mod key_rotation;
 mod node_certificate;
 mod node_key_rotation;
@@ -14,6 +15,7 @@ mod validity_period;
 
 pub use access::{AccessBody, AccessError, AccessToken};
 pub use invitation::{Invitation, InvitationBody, InvitationError, Invited};
+pub use key_proof::{Audience, KeyProof};
 pub use key_rotation::{
     Authority, AuthoritySigner, KeyRotation, KeyRotationBody, KeyRotationChain, KeyRotationError,
 };

@@ -327,6 +327,6 @@ impl AuditEvent {
 
     /// Whether an API request makes no lasting change. These are calls and messages, which can be very frequent.
     fn is_transient(request: &str) -> bool {
-        matches!(request, "POST /v1/calls" | "POST /v1/messages")
+        matches!(request, "POST /v1/calls" | "POST /v1/messages") || request.starts_with("call ")
     }
 }

@@ -82,7 +82,7 @@ impl Admin {
     }
 }
 
-fn check_name(name: &str) -> Result<(), BoundsError> {
+pub(super) fn check_name(name: &str) -> Result<(), BoundsError> {
     let bad = name.is_empty() || name.chars().any(char::is_control);
     if bad || name.len() > Operator::MAX_NAME { Err(BoundsError::OperatorName) } else { Ok(()) }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{AuthoritySigner, KeyRotationChain, KeyRotationError, UnixMillis};
-use crate::id::{AppName, InviteKey, Labels, MeshId};
+use crate::id::{AppName, CellName, InviteKey, Labels, MeshId};
 use crate::key::{Purpose, Signature};
 use crate::wire;
 
@@ -30,7 +30,8 @@ pub struct InvitationBody {
     pub key: InviteKey,
     /// The role that it gives.
     pub invited: Invited,
-    /// The labels bound to a node that joins with it, whatever the node itself reports.
+    /// The labels bound to a node that joins with it, whatever the node itself reports. An operator's only label is
+    /// [its site](Self::operator_site).
     pub labels: Labels,
     /// The number of times that it can be used.
     pub uses: u32,
@@ -41,6 +42,16 @@ pub struct InvitationBody {
     /// The lifetime of the certificate of a node that joins with it; `None` for no expiry.
     #[serde(rename = "papers")]
     pub certificate_lifetime: Option<Duration>,
+}
+
+impl InvitationBody {
+    /// The site to which the invited operator is limited. Without apps, such an operator has all of them.
+    ///
+    /// Wattle 0.3 refuses an operator's invitation that has a label, so it never mistakes this for a right at all sites.
+    pub fn operator_site(&self) -> Option<CellName> {
+        let is_limited = self.invited != Invited::Node && self.labels.len() == 1;
+        self.labels.get(CellName::LABEL).filter(|_| is_limited)?.parse().ok()
+    }
 }
 
 /// An invitation, signed by a mesh's authority.
@@ -134,7 +145,7 @@ fn check(body: &InvitationBody) -> Result<(), InvitationError> {
         ));
     }
     match &body.invited {
-        Invited::Operator(_) if !body.labels.is_empty() => {
+        Invited::Operator(_) if !body.labels.is_empty() && body.operator_site().is_none() => {
             error("an operator can't have labels".into())
         }
         Invited::Operator(apps) if apps.len() > max => {

@@ -6,6 +6,7 @@
 
 pub mod egress;
 pub mod ingress;
+pub mod operators;
 pub mod sockets;
 
 use wattle_contracts::id::{ComponentId, ContractId};

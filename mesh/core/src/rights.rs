@@ -33,17 +33,17 @@ pub use error::{NotAMember, Unauthorized};
 pub use grace::{GRACE_PERIOD, Verifier};
 use node_key_rotation::KeyReplaced;
 pub use node_key_rotation::MAX_CHAINED_ROTATIONS;
-pub use role::Role;
+pub use role::{NoRole, Role};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{
-    AppName, AuthorityKey, Fingerprint, InviteKey, MeshId, NodeId, OperatorKey,
+    AppName, AuthorityKey, CellName, Fingerprint, InviteKey, MeshId, NodeId, OperatorKey,
 };
 use wattle_contracts::record::{
     Hardening, MemberBinding, MembershipRecord, Record, RecordBody, RecordKey, Revoked,
-    SiteClosing, SiteRecord as _, Version,
+    SiteClosing, SiteOperator, SiteRecord as _, Version,
 };
 use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, UnixMillis};
 
@@ -61,6 +61,8 @@ pub struct Rights {
     operators_only: Option<Arc<BTreeSet<Fingerprint>>>,
     admins: BTreeSet<OperatorKey>,
     operators: BTreeMap<OperatorKey, OperatorGrant>,
+    /// The rights for one site that admins have given. If a key is also in `operators`, the later grant counts.
+    site_operators: BTreeMap<OperatorKey, OperatorGrant>,
     revoked: BTreeMap<Revoked, Arc<BTreeSet<Fingerprint>>>,
     admitted: BTreeMap<NodeId, Arc<MembershipRecord>>,
     /// The nodes that joined with each invitation, in order.
@@ -87,6 +89,7 @@ type AdmissionOrder = (bool, Version);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct OperatorGrant {
     apps: BTreeSet<AppName>,
+    site: Option<CellName>,
     by: Option<InviteKey>,
     version: Version,
 }
@@ -101,6 +104,7 @@ impl Rights {
             operators_only: None,
             admins: BTreeSet::new(),
             operators: BTreeMap::new(),
+            site_operators: BTreeMap::new(),
             revoked: BTreeMap::new(),
             admitted: BTreeMap::new(),
             by_invitation: BTreeMap::new(),
@@ -160,6 +164,7 @@ impl Rights {
             RecordKey::Revocation(_) => Self::REVOCATION,
             RecordKey::NodeKeyRotation(_) => 4,
             RecordKey::Operator(_) => 5,
+            RecordKey::Other(_) if SiteOperator::operator_of(key).is_some() => 5,
             RecordKey::Other(_) if Hardening::is_key(key) => 5,
             RecordKey::Membership(_) | RecordKey::Renewer(_) => 6,
             RecordKey::Other(_) if SiteClosing::site_of(key).is_some() => 6,
@@ -209,8 +214,17 @@ impl Rights {
             }
             (RecordKey::Operator(key), RecordBody::Operator(operator)) => {
                 let by = operator.invitation().map(|invitation| invitation.body.key);
-                let (apps, version) = (operator.apps.clone(), record.version);
-                self.operators.insert(*key, OperatorGrant { apps, by, version });
+                let site = operator.invitation().and_then(|it| it.body.operator_site());
+                let apps = operator.apps.clone();
+                self.operators
+                    .insert(*key, OperatorGrant { apps, site, by, version: record.version });
+            }
+            (key, _) if SiteOperator::operator_of(key).is_some() => {
+                if let Some((key, SiteOperator { site, apps, .. })) = SiteOperator::of(record) {
+                    let grant =
+                        OperatorGrant { apps, site: Some(site), by: None, version: record.version };
+                    self.site_operators.insert(key, grant);
+                }
             }
             (RecordKey::Membership(node), RecordBody::Membership(admitted)) => {
                 let admission_order = self.admission_order(record);

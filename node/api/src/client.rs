@@ -3,6 +3,7 @@
 //! Generic and `async` functions are compiled in the crate that calls them. The generic methods here only convert JSON, and
 //! leave the rest to functions that return boxed futures.
 
+pub(crate) mod credentials;
 mod too_old;
 mod transport;
 
@@ -22,6 +23,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::Record;
+use wattle_contracts::trust::{KeyProof, Token};
 use wattle_node_local::data_dir;
 
 use self::transport::RequestBody;
@@ -44,6 +46,10 @@ pub struct Client {
     transport: ApiTransport,
     /// The operator's private key. Declarations are signed in this process, not on the node.
     operator_key: Option<PathBuf>,
+    /// The invitation of somebody who is not an operator yet.
+    invitation: Option<Box<Token>>,
+    /// The `Authorization` header on a socket: the offer of the key, and after a challenge its proof.
+    socket_authorization: Mutex<Option<String>>,
 }
 
 /// A failed request to a node.
@@ -118,7 +124,8 @@ impl Client {
 
     /// A client of the node at the end of `transport`.
     pub fn through(transport: ApiTransport, operator_key: Option<PathBuf>) -> Self {
-        Self { transport, operator_key }
+        let offer = operator_key.as_ref().map(|_| format!("{} offer", KeyProof::SCHEME));
+        Self { transport, operator_key, invitation: None, socket_authorization: Mutex::new(offer) }
     }
 
     /// Sends a `GET` request, and parses the JSON response.
@@ -194,7 +201,8 @@ impl Client {
         body: BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<T, ClientError> {
         let body = StreamBody::new(body.map(|part| part.map(Frame::data))).boxed_unsync();
-        let response = self.successful(self.send_body(Method::POST, path, body).await?).await?;
+        let response = self.send_body(Method::POST, path, self.authorization(false)?, body).await?;
+        let response = self.successful(response).await?;
         let whole = response.into_body().collect().await.map_err(ClientError::broken)?;
         serde_json::from_slice(&whole.to_bytes()).map_err(ClientError::broken)
     }
@@ -398,18 +406,29 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
-        self.send_body(method, path, Full::new(body).map_err(|never| match never {}).boxed_unsync())
-            .await
+        let first = whole_body(body.clone());
+        let response =
+            self.send_body(method.clone(), path, self.authorization(true)?, first).await?;
+        if !self.meet_challenge(&response) {
+            return Ok(response);
+        }
+        self.send_body(method, path, self.authorization(true)?, whole_body(body)).await
     }
 
     async fn send_body(
         &self,
         method: Method,
         path: &str,
+        authorization: Option<String>,
         body: RequestBody,
     ) -> Result<Response<Incoming>, ClientError> {
         let mut sender = self.transport.open().await?;
-        let request = self.request_head(method, path).body(body).map_err(ClientError::broken)?;
+        let mut head = self.request_head(method, path);
+        if let Some(authorization) = authorization {
+            head = head.header(header::AUTHORIZATION, authorization);
+        }
+
+        let request = head.body(body).map_err(ClientError::broken)?;
         let response = sender.send_request(request).await.map_err(ClientError::broken)?;
         if let Some(notice) = response.headers().get(NOTICE).and_then(|text| text.to_str().ok()) {
             Self::notices().insert(notice.to_owned());
@@ -418,15 +437,12 @@ impl Client {
     }
 
     fn request_head(&self, method: Method, path: &str) -> http::request::Builder {
-        let mut request = Request::builder()
+        let request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, self.transport.host())
             .header(header::USER_AGENT, USER_AGENT)
             .header(header::CONTENT_TYPE, "application/json");
-        if let Some(authorization) = self.transport.authorization() {
-            request = request.header(header::AUTHORIZATION, authorization);
-        }
         match (&self.operator_key, path.starts_with("/v1/records")) {
             (Some(_), false) => request.header(DRAFT, WITH_VERSIONS).header(DRAFT_PINNED, "1"),
             _ => request,
@@ -438,6 +454,10 @@ impl Client {
         static NOTICES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
         NOTICES.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn whole_body(bytes: Bytes) -> RequestBody {
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Splits `all` into batches, in order. A batch ends with the item that brings it to [`BATCH_SIZE`].

@@ -15,6 +15,7 @@ pub mod tls;
 mod types;
 
 pub use base64_wire::{Base64Wire, Base64WireError};
+pub use client::credentials::read_key_proof;
 pub use client::{
     ApiTransport, Client, ClientError, NetworkAddress, NetworkAddressError, USER_AGENT,
 };

@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId, OperatorKey};
+use wattle_mesh_core::authorization::operators::Requester;
 
 /// An operator's query.
 #[derive(Debug, Clone)]
@@ -15,13 +16,20 @@ pub struct Question {
     pub name: String,
     /// The arguments, as the JSON that the operator has signed.
     pub arguments: String,
-    /// The operator who has signed it, or whose token came with it.
+    /// The operator who has signed it, or whose token or key came with it.
     pub operator: Option<OperatorKey>,
     /// The node that has forwarded it, if any.
     pub from: Option<NodeId>,
+    /// Whether it was asked on a socket of this node.
+    pub on_socket: bool,
 }
 
 impl Question {
+    /// The person who asks.
+    pub fn requester(&self) -> Requester {
+        Requester { operator: self.operator, on_socket: self.on_socket }
+    }
+
     /// The arguments of this question.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, CallError> {
         serde_json::from_str(&self.arguments).map_err(|error| {

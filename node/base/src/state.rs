@@ -8,10 +8,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{CellName, LabelSelector, Labels, NodeId};
+use wattle_contracts::id::{AppName, CellName, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::OfflineSite;
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::authorization::operators::{DataUse, Requester};
 use wattle_mesh_core::cells::role::awaits_role;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::Candidate as Home;
@@ -159,7 +160,23 @@ impl NodeState {
 
     /// Whether only operators declare, and call through other nodes.
     pub fn has_operators(&self) -> bool {
-        self.mesh().is_some_and(|mesh| mesh.rights().has_operators())
+        self.mesh().is_some_and(|mesh| {
+            let rights = mesh.rights();
+            rights.has_operators() || rights.is_hardened()
+        })
+    }
+
+    /// Checks that a person may make this use of `app` on this node.
+    pub fn authorize(
+        &self,
+        requester: Requester,
+        app: &AppName,
+        data_use: &DataUse<'_>,
+    ) -> Result<(), CallError> {
+        let rights = self.mesh_started()?.rights();
+        requester
+            .check(&rights, &self.desired(), &self.cell(), app, data_use)
+            .map_err(|denial| CallError::new(ErrorKind::NotAllowed, denial.to_string()))
     }
 
     /// Whether this node can expect no other to connect: there is none, or only across an air gap.

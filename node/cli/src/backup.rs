@@ -13,6 +13,7 @@ use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, IfKnown, P
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_stores::backup::{self, OnDamage};
 
+use super::NodeArgs;
 use super::output::{print, print_outcome, shown};
 
 /// Back up a node's data folder while the node runs.
@@ -28,6 +29,9 @@ pub(super) struct Backup {
     /// The node's data folder.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
+    /// The operator's private key, which a hardened mesh requires. Default: `operator.key` in the data folder, or your own.
+    #[arg(long, value_name = "FILE", env = "WATTLE_OPERATOR_KEY")]
+    operator_key: Option<PathBuf>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -52,7 +56,8 @@ pub(super) struct Restore {
 impl Backup {
     pub(super) async fn run(self) -> Result<()> {
         let to = std::path::absolute(&self.to)?;
-        let client = Client::new(&self.data.join("api.sock"), None);
+        let key = NodeArgs::local(&self.data).with_key(self.operator_key.clone()).operator_key();
+        let client = Client::new(&self.data.join("api.sock"), key);
         let (node, verified) =
             match client.post_lines("/v1/backup", &BackupRequest { to: to.clone() }).await {
                 Ok(lines) => {

@@ -6,11 +6,11 @@ mod signed;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 use wattle_contracts::credential::Credential;
-use wattle_contracts::id::{AppName, InviteKey, Labels, MeshId};
+use wattle_contracts::id::{AppName, CellName, InviteKey, Labels, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Record, StoreSite};
 use wattle_contracts::trust::{
@@ -30,6 +30,7 @@ use self::signed::Terms;
 use super::node_args::socket_of;
 use super::output::shown;
 use super::revoke::replacement;
+use super::site::{NamedSite, fetch_roster};
 
 /// Timeout for the local node to report its addresses.
 const LOCAL_NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +40,7 @@ const LOCAL_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 enum As {
     /// A node.
     Node,
-    /// An operator of some apps (`--app`).
+    /// An operator of some apps (`--app`), or of one site (`--site`).
     Operator,
     /// An operator with read-only access.
     Viewer,
@@ -58,6 +59,9 @@ pub(super) struct Invite {
     /// An app that the operator may declare. Repeatable.
     #[arg(long = "app", value_name = "APP")]
     apps: Vec<AppName>,
+    /// Limit the operator to the data of this site. Such an operator declares nothing, and without --app has all apps.
+    #[arg(long, value_name = "SITE", conflicts_with = "replaces")]
+    site: Option<NamedSite>,
     /// Number of nodes or operators that may use it.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     uses: u32,
@@ -79,8 +83,18 @@ impl Invite {
             As::Node | As::Viewer if !self.apps.is_empty() => {
                 bail!("--app is for operators: --role operator")
             }
+            As::Node | As::Viewer if self.site.is_some() => {
+                bail!(
+                    "--site is for operators (--role operator); a node gets its site from --labels cell=SITE"
+                )
+            }
+            As::Operator | As::Viewer if !self.labels.is_empty() => {
+                bail!(
+                    "an operator can't have labels; to limit one to a site: --role operator --site SITE"
+                )
+            }
             As::Node => Invited::Node,
-            As::Operator if self.apps.is_empty() => {
+            As::Operator if self.apps.is_empty() && self.site.is_none() => {
                 bail!(
                     "specify the apps that the operator may declare with --app (to add an admin: \
                      wattle access operator add --admin)"
@@ -99,6 +113,10 @@ impl Invite {
         let mut typed: Labels = self.labels.into_iter().collect();
         let site = InvitedSite::of(&client, authority.mesh(), &mut typed).await?;
         labels.extend(typed);
+        if let Some(named) = &self.site {
+            let id = site_id(&client, authority.mesh(), named).await?;
+            labels.insert(CellName::LABEL.into(), id.to_string());
+        }
 
         let terms = Terms { invited, labels: labels.clone(), uses: self.uses, revocations };
         let invitation = self.invitation.sign(&authority, &client, terms).await?;
@@ -113,6 +131,18 @@ impl Invite {
         }
         Ok(())
     }
+}
+
+/// The id of an open site. It is never guessed from a name, which may have passed to another site.
+async fn site_id(client: &Client, mesh: MeshId, site: &NamedSite) -> Result<CellName> {
+    let roster = fetch_roster(client).await.ok().filter(|roster| roster.mesh == mesh.to_string());
+    if let (None, NamedSite::Id(id)) = (&roster, site) {
+        return Ok(id.clone());
+    }
+
+    let roster = roster
+        .context("no node of this mesh runs here, so name the site by its id: --site cell=ID")?;
+    Ok(site.find_open(&roster)?.id.clone())
 }
 
 /// The labels of the dead node `old`, and the records that revoke it.

@@ -12,7 +12,7 @@ use clap::Args;
 use futures::StreamExt as _;
 use serde::Serialize;
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
-use wattle_node_api::{AppsReply, Client, LogLine, Names, NodesReply};
+use wattle_node_api::{AppsReply, Client, ClientError, LogLine, Names, NodesReply};
 use wattle_node_local::timestamp;
 
 pub(super) use self::follow::follow_app;
@@ -143,7 +143,13 @@ pub(super) async fn last_lines(
     let here = nodes.nodes.iter().find(|node| node.is_self).map(|node| node.id);
     let here = here.context("the node's response does not identify the node")?;
     let reader = LogReader::new(asker, Wanted::parse(app.as_str())?, here);
-    let (last, names) = (reader.last_lines(nodes, count).await?, nodes.names());
+    let last = match reader.last_lines(nodes, count).await {
+        // In a hardened mesh, the status needs no key, but the log does.
+        Err(ClientError::Refused(refusal)) => return Ok(vec![shown(&refusal.error)]),
+        last => last?,
+    };
+
+    let names = nodes.names();
     let lines = last.lines.iter().skip(last.lines.len().saturating_sub(count));
     Ok(lines.map(|line| in_place(line, &names)).collect())
 }

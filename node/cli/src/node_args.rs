@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
@@ -22,7 +22,7 @@ pub(super) struct NodeArgs {
     /// The node's data folder. If it is omitted and you run no node, the system service is used.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     pub(super) data: PathBuf,
-    /// A remote node that was started with --api: https://HOST:PORT#NODE-ID. Requires a token.
+    /// A remote node that was started with --api: https://HOST:PORT#NODE-ID. Requires your key, or a token.
     #[arg(id = "api_address", long = "node", value_name = "URL", env = "WATTLE_NODE")]
     address: Option<NetworkAddress>,
     /// The expected id of the remote node, if the URL doesn't contain it.
@@ -55,9 +55,21 @@ impl NodeArgs {
         Self { data: data.into(), ..Self::default() }
     }
 
+    /// The same node, with this key instead of the default one.
+    pub(super) fn with_key(self, operator_key: Option<PathBuf>) -> Self {
+        Self { operator_key, ..self }
+    }
+
     /// The client of that node.
     pub(super) fn client(&self) -> Result<Client> {
-        Ok(Client::through(self.way()?, self.operator_key()))
+        let way = self.way()?;
+        let key = self.operator_key();
+        ensure!(
+            key.is_some() || !self.is_remote_without_token(),
+            "a remote node requires a token or an operator's key: use --token (see: wattle access token), or \
+             --operator-key"
+        );
+        Ok(Client::through(way, key))
     }
 
     /// The flags with which another command reaches the same node, without the token.
@@ -82,7 +94,8 @@ impl NodeArgs {
         }
     }
 
-    fn way(&self) -> Result<ApiTransport> {
+    /// The transport to that node.
+    pub(super) fn way(&self) -> Result<ApiTransport> {
         let Some(at) = &self.address else {
             return Ok(ApiTransport::Socket(socket_of(&self.data)));
         };
@@ -92,13 +105,13 @@ impl NodeArgs {
                  node id on that machine, or wattle node ls, shows it)"
             )
         })?;
-        let token = self.token.as_deref().with_context(|| {
-            format!(
-                "{at} requires a token: create one (wattle access token --operator-key KEY), and pass \
-                 it with --token or $WATTLE_TOKEN"
-            )
-        })?;
-        Ok(ApiTransport::Network { at: at.clone(), node, token: token::read(token)? })
+        let token = self.token.as_deref().map(|token| token::read(token, node)).transpose()?;
+        Ok(ApiTransport::Network { at: at.clone(), node, token })
+    }
+
+    /// Whether the node is remote, and only a key can authenticate to it.
+    pub(super) fn is_remote_without_token(&self) -> bool {
+        self.address.is_some() && self.token.is_none()
     }
 
     /// The path of the operator's key, if there is one.
@@ -111,6 +124,10 @@ impl NodeArgs {
     /// The user's own key, if the node knows it as an operator's.
     fn find_own_key(&self) -> Option<PathBuf> {
         let path = UserKeys::open().ok()?.operator_key_path();
+        if self.is_remote_without_token() {
+            return path.exists().then_some(path);
+        }
+
         let key = OperatorKey::from_bytes(data_dir::read_key(&path).ok()?.public()).to_string();
         let client = Client::through(self.way().ok()?, None);
         let known = async { client.get::<OperatorsReply>("/v1/operators").await };

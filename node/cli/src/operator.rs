@@ -1,33 +1,35 @@
 //! `wattle access operator`: manages operators and their rights. Private keys stay with the operators; nodes only see signed
 //! records.
 
+mod accept;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    Accepted, Admin, CausalContext, Operator, OperatorsOnlyPolicy, RecordBody, RecordKey,
+    Admin, CausalContext, Operator, OperatorsOnlyPolicy, RecordBody, RecordKey, SiteOperator,
 };
-use wattle_contracts::trust::Invited;
 use wattle_node_api::{
     Base64Wire, CausalContextReply, Client, FingerprintsReply, OperatorInfo, OperatorsReply,
-    RecordReply, RecordRequest, signing,
+    RecordReply, RecordRequest, SitesReply, signing,
 };
 use wattle_node_local::data_dir;
 
+use self::accept::Accept;
 use super::NodeArgs;
-use super::invite::read_token;
 use super::output::{print, print_json, print_outcome, rfc3339, table};
+use super::site::{NamedSite, fetch_roster};
 
 #[derive(Subcommand)]
 pub(super) enum OperatorVerb {
     /// Generate an operator key, and print its public key.
     New(New),
-    /// Add an operator of some apps, an admin or a viewer.
+    /// Add an operator of some apps or of one site, an admin or a viewer.
     ///
     /// Once a mesh has an admin, only operators may declare anything.
     Add(Add),
@@ -53,7 +55,7 @@ pub(super) struct Add {
     #[arg(long)]
     name: String,
     /// The role. Default: deployer, if --app is given.
-    #[arg(long, value_enum, value_name = "ROLE", required_unless_present_any = ["apps", "admin"])]
+    #[arg(long, value_enum, value_name = "ROLE", required_unless_present_any = ["apps", "admin", "site"])]
     role: Option<As>,
     /// The same as `--role admin`.
     #[arg(long, conflicts_with = "role")]
@@ -61,6 +63,9 @@ pub(super) struct Add {
     /// An app that a deployer may declare. Repeatable.
     #[arg(long = "app", value_name = "APP")]
     apps: Vec<AppName>,
+    /// Limit the operator to the data of this site. Such an operator declares nothing, and without --app has all apps.
+    #[arg(long, value_name = "SITE", conflicts_with_all = ["role", "admin"])]
+    site: Option<NamedSite>,
     #[command(flatten)]
     signer: Signer,
     #[command(flatten)]
@@ -97,20 +102,6 @@ impl Signer {
 }
 
 #[derive(Args)]
-pub(super) struct Accept {
-    /// The invitation, or a file with it; `-` reads it from standard input.
-    token: String,
-    /// Your name.
-    #[arg(long)]
-    name: String,
-    /// The file of your private key, created if it is missing. Default: in the data folder.
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
-    #[command(flatten)]
-    node: NodeArgs,
-}
-
-#[derive(Args)]
 pub(super) struct Ls {
     #[command(flatten)]
     node: NodeArgs,
@@ -137,6 +128,10 @@ impl New {
 
 impl Add {
     async fn run(self) -> Result<()> {
+        if let Some(site) = &self.site {
+            return self.add_at(site).await;
+        }
+
         let role = self.role()?;
         let signer = self.signer.read(&self.node)?;
         let client = self.node.client()?;
@@ -175,6 +170,32 @@ impl Add {
         print_outcome(self.node.json, &outcome, &format!("{} is {what}\n{note}", self.key))
     }
 
+    async fn add_at(&self, site: &NamedSite) -> Result<()> {
+        let signer = self.signer.read(&self.node)?;
+        let client = self.node.client()?;
+        let roster = fetch_roster(&client).await?;
+        let site = site.find_open(&roster)?;
+
+        let apps = self.apps.iter().cloned().collect();
+        let right = SiteOperator { name: self.name.clone(), site: site.id.clone(), apps };
+        let (about, body) = right.to_record(self.key)?;
+        put(&client, &signer, about, body).await?;
+
+        let key = self.key.to_string();
+        let known: OperatorsReply = client.get("/v1/operators").await?;
+        ensure!(
+            known.operators.iter().any(|one| one.key == key && one.site.as_ref() == Some(&site.id)),
+            "{key} has another right with a later date, which stays: use a new key, and revoke this one"
+        );
+
+        let outcome = json!({ "key": key, "role": "operator", "apps": self.apps, "site": site.id });
+        print_outcome(
+            self.node.json,
+            &outcome,
+            &format!("{key} is an operator of the site {}\n", site.name),
+        )
+    }
+
     fn role(&self) -> Result<As> {
         let role = match (self.role, self.admin) {
             (_, true) => As::Admin,
@@ -191,68 +212,10 @@ impl Add {
     }
 }
 
-impl Accept {
-    async fn run(self) -> Result<()> {
-        let token = read_token(&self.token)?;
-        let Invited::Operator(apps) = &token.invitation.body.invited else {
-            bail!("this invitation is for a node, not for an operator: wattle up --invite TOKEN");
-        };
-        let out = self.out.clone().unwrap_or_else(|| self.node.data.join(data_dir::OPERATOR_KEY));
-        let is_new = !out.exists();
-        // Save the key before the invitation is used, because it can't be used twice.
-        let key = data_dir::key_or_new(&out)?;
-        let id = OperatorKey::from_bytes(key.public());
-        let unused = |error| {
-            if is_new {
-                let _ = std::fs::remove_file(&out);
-            }
-            Err(error)
-        };
-        let client = self.node.client()?;
-        let causal_context = match causal_context(&client, &RecordKey::Operator(id)).await {
-            Ok(causal_context) => causal_context,
-            Err(error) => return unused(error),
-        };
-        let accepted = Accepted::sign(token.invitation.clone(), &key, causal_context.at)?;
-        let body = RecordBody::Operator(Operator {
-            apps: apps.clone(),
-            name: self.name.clone(),
-            accepted: Some(Box::new(accepted)),
-        });
-        let about = RecordKey::Operator(id);
-        if let Err(error) = put_at(&client, &token.key()?, &causal_context, about, body).await {
-            // The record may have been stored, and only the response lost.
-            match is_operator_of(&client, id, apps).await {
-                Ok(true) => {}
-                Ok(false) => return unused(error),
-                Err(_) => {
-                    let out = out.display();
-                    return Err(error.context(format!(
-                        "it is unknown whether you are an operator now: keep the private key in \
-                         {out}, and check when the node responds: wattle access operator ls"
-                    )));
-                }
-            }
-        }
-        let apps: Vec<&str> = apps.iter().map(AppName::as_str).collect();
-        let what = if apps.is_empty() {
-            "a viewer".into()
-        } else {
-            format!("an operator of {}", apps.join(", "))
-        };
-        let (role, out) = (if apps.is_empty() { "viewer" } else { "operator" }, out.display());
-        let outcome = json!({ "key": id.to_string(), "role": role, "apps": apps, "key_file": out.to_string() });
-        print_outcome(
-            self.node.json,
-            &outcome,
-            &format!("you are {id}, {what}; your private key is in {out}\n"),
-        )
-    }
-}
-
 impl Ls {
     async fn run(self) -> Result<()> {
-        let reply: OperatorsReply = self.node.client()?.get("/v1/operators").await?;
+        let client = self.node.client()?;
+        let reply: OperatorsReply = client.get("/v1/operators").await?;
         if self.node.json {
             return print_json(&reply);
         }
@@ -263,6 +226,7 @@ impl Ls {
                 let apps = match one.role.as_str() {
                     "admin" => "all".into(),
                     "viewer" => "-".into(),
+                    _ if one.apps.is_empty() => "all".into(),
                     _ => one.apps.join(","),
                 };
                 let role = if one.revoked { "revoked" } else { one.role.as_str() };
@@ -274,7 +238,14 @@ impl Ls {
         } else {
             "no admin yet: every member may declare (wattle access operator add --admin)\n".into()
         };
-        if !rows.is_empty() {
+        if reply.operators.iter().any(|one| one.site.is_some()) {
+            let roster = fetch_roster(&client).await?;
+            let sites = reply.operators.iter().map(|one| site_column(one, &roster));
+            let rows = rows.into_iter().zip(sites);
+            let rows: Vec<_> =
+                rows.map(|([name, role, apps, key], site)| [name, role, apps, key, site]).collect();
+            text.push_str(&table(["NAME", "ROLE", "APPS", "KEY", "SITE"], &rows));
+        } else if !rows.is_empty() {
             text.push_str(&table(["NAME", "ROLE", "APPS", "KEY"], &rows));
         }
         if !reply.former_authorities.is_empty() {
@@ -304,18 +275,13 @@ impl Ls {
     }
 }
 
-/// Whether a key has exactly the role that an invitation for `apps` grants. An operator of other apps does not.
-async fn is_operator_of(
-    client: &Client,
-    id: OperatorKey,
-    apps: &BTreeSet<AppName>,
-) -> Result<bool> {
-    let (known, id): (OperatorsReply, _) = (client.get("/v1/operators").await?, id.to_string());
-    let is_it = |one: &OperatorInfo| {
-        let same = one.apps.iter().map(String::as_str).eq(apps.iter().map(AppName::as_str));
-        one.key == id && one.role != "admin" && same && !one.revoked
-    };
-    Ok(known.operators.iter().any(is_it))
+fn site_column(operator: &OperatorInfo, roster: &SitesReply) -> String {
+    let Some(id) = &operator.site else { return "all".into() };
+    match roster.site(id) {
+        Some(site) if site.closed_at.is_some() => format!("{} (closed)", site.name),
+        Some(site) => site.name.to_string(),
+        None => id.to_string(),
+    }
 }
 
 /// Signs a record, and hands it to a node.
@@ -326,23 +292,13 @@ pub(super) async fn put(
     body: RecordBody,
 ) -> Result<()> {
     let causal_context = causal_context(client, &about).await?;
-    put_at(client, signer, &causal_context, about, body).await
+    publish(client, &signing::sign(&causal_context, signer, about, body)?).await
 }
 
 /// Fetches the causal context for the next record of a key.
 pub(super) async fn causal_context(client: &Client, about: &RecordKey) -> Result<CausalContext> {
     let reply: CausalContextReply = client.get(&format!("/v1/stamps/{about}")).await?;
     Ok(reply.causal_context.read()?)
-}
-
-async fn put_at(
-    client: &Client,
-    signer: &SigningKey,
-    causal_context: &CausalContext,
-    about: RecordKey,
-    body: RecordBody,
-) -> Result<()> {
-    publish(client, &signing::sign(causal_context, signer, about, body)?).await
 }
 
 /// Hands a signed record to the node.

@@ -30,7 +30,7 @@ pub(super) struct Token {
     /// Allow only reading, whatever the key may do.
     #[arg(long)]
     read_only: bool,
-    /// The only node that accepts it. Default: all nodes.
+    /// The only node that accepts it. Default: all nodes, but in a hardened mesh then only for metrics.
     #[arg(long, value_name = "NODE-ID")]
     at: Option<NodeId>,
     /// The mesh that it is for. Default: that of the node with this data folder.
@@ -90,8 +90,8 @@ impl Token {
     }
 }
 
-/// Reads a token from the argument itself, a file, or (`-`) standard input. Returns its text form.
-pub(super) fn read(said: &str) -> Result<String> {
+/// Reads a token for `node` from the argument itself, a file, or (`-`) standard input. Returns its text form.
+pub(super) fn read(said: &str, node: NodeId) -> Result<String> {
     // A command may create several clients, and standard input can be read only once.
     static FROM_INPUT: OnceLock<String> = OnceLock::new();
     if let Some(token) = FROM_INPUT.get().filter(|_| said == "-") {
@@ -99,6 +99,12 @@ pub(super) fn read(said: &str) -> Result<String> {
     }
 
     let text = credential_argument(Credential::Token, said)?;
-    let token = AccessToken::from_text(&text).context("this token can't be used")?.to_text()?;
+    let token = AccessToken::from_text(&text).context("this token can't be used")?;
+    // The wrong node could use it at the right one.
+    if let Some(other) = token.body.node.filter(|other| *other != node) {
+        bail!("the token was not sent, because it is valid only for node {other}");
+    }
+
+    let token = token.to_text()?;
     Ok(if said == "-" { FROM_INPUT.get_or_init(|| token).clone() } else { token })
 }

@@ -143,10 +143,10 @@ impl OutboxAdmin {
         self.audit.note(AuditEvent::OutboxChanged { operator, group, change, messages });
     }
 
-    /// Whether the asker has the rights of a deployer of `app`.
+    /// Whether the asker may use the messages of `app`.
     fn covers(&self, question: &Question, app: &AppName) -> bool {
         let role = |key| self.state.mesh()?.rights().role(&key);
-        question.operator.is_none_or(|key| role(key).is_some_and(|role| role.covers(app)))
+        question.operator.is_none_or(|key| role(key).is_some_and(|role| role.operates(app)))
     }
 }
 

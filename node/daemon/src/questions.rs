@@ -3,7 +3,9 @@
 //! Between nodes, a question is an operator's call like that of `wattle call`, to the package `wattle:node`, which no
 //! component serves. So the same rules authorize it, and refusals go to the same log.
 //!
-//! To add a question, add a function here and a line in [`QuestionService::answer`].
+//! To add a question, add a [`Kind`]. The compiler then asks for its rule and its answer.
+
+mod kind;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +13,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::Semaphore;
+use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
+use wattle_mesh_core::authorization::operators::DataUse;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
-    BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
-    ContinueStore, ContinueWith, FOLLOWERS_QUESTION, IMPORT_STORE_QUESTION, KEY_VALUE_QUESTION,
-    LOG_ORDER_QUESTION, LogQuery, MAX_ARGUMENTS, MESSAGE_CHANGE_QUESTION, MIGRATIONS_QUESTION,
-    OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION,
-    PARKED_QUESTION, RESTORE_POINT_QUESTION, RESTORE_STORE_QUESTION, RestoreStep,
-    SHOW_MESSAGE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION, WAITING_QUESTION,
+    ComponentCalls, ContinueStore, ContinueWith, LogQuery, MAX_ARGUMENTS, RestoreStep,
 };
-use wattle_node_api::{DATABASES_QUESTION, READ_ONLY_SQL_QUESTION};
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
 use wattle_node_base::running::Running;
@@ -34,6 +32,8 @@ use wattle_node_stores::admin::StoreAdmin;
 use wattle_node_stores::data_access::DataAccess;
 use wattle_node_stores::followers::FollowerHost;
 
+use self::kind::Kind;
+use crate::api::FROM_SOCKET;
 use crate::apps::call_stats;
 use crate::bundles::LogCopies;
 use crate::calls::CallAuthorizer;
@@ -103,65 +103,89 @@ impl QuestionService {
         }
     }
 
-    /// Answers a question about this node with lines of JSON. The caller has checked who asks.
+    /// Answers a question about this node with lines of JSON, if the asker has the right.
     async fn answer(&self, question: &Question) -> Result<BodyStream, CallError> {
-        let name = question.name.as_str();
+        let kind = Kind::named(&question.name).ok_or_else(|| {
+            let version = env!("CARGO_PKG_VERSION");
+            let message =
+                format!("it runs Wattle {version}, which has no question `{}`", question.name);
+            CallError::new(ErrorKind::NotLinked, message)
+        })?;
         if matches!(
-            name,
-            SQL_QUESTION
-                | READ_ONLY_SQL_QUESTION
-                | KEY_VALUE_QUESTION
-                | BACKUP_STORE_QUESTION
-                | RESTORE_STORE_QUESTION
+            kind,
+            Kind::Sql | Kind::ReadOnlySql | Kind::KeyValue | Kind::Backup | Kind::Restore
         ) {
             self.data.await_declaration(&question.target).await;
         }
+        self.authorize(kind, question)?;
 
-        match name {
-            "logs" => self.answer_logs(question),
-            OFFLINE_LOGS_QUESTION => {
-                self.log_copies.answer(self.state.mesh_started()?, question).await
-            }
-            "calls" => Ok(self.answer_calls(question)),
-            "peer-calls" => Ok(self.answer_peer_calls()),
-            "stores" => Ok(self.stores.answer_stores(question)),
-            "check-stores" => Ok(self.stores.answer_check(question)),
-            "repair-store" => Ok(self.stores.answer_repair(question)),
-            "move-store" => self.stores.answer_move(question),
-            "assign-store" => self.stores.answer_assign(question),
-            TAKE_OVER_QUESTION => self.answer_take_over(question, question.read()?, None),
-            CONTINUE_STORE_QUESTION => {
+        match kind {
+            Kind::Logs => self.answer_logs(question),
+            Kind::OfflineLogs => self.log_copies.answer(self.state.mesh_started()?, question).await,
+            Kind::Calls => Ok(self.answer_calls(question)),
+            Kind::PeerCalls => Ok(self.answer_peer_calls()),
+            Kind::Stores => Ok(self.stores.answer_stores(question)),
+            Kind::CheckStores => Ok(self.stores.answer_check(question)),
+            Kind::Repair => Ok(self.stores.answer_repair(question)),
+            Kind::Move => self.stores.answer_move(question),
+            Kind::Assign => self.stores.answer_assign(question),
+            Kind::TakeOver => self.answer_take_over(question, question.read()?, None),
+            Kind::Continue => {
                 let ContinueStore { site, with } = question.read()?;
                 self.answer_take_over(question, site, Some(with))
             }
-            "delete-store" => self.stores.answer_delete(question),
-            "open-store" => self.stores.answer_open(question),
-            "copy-store" => self.stores.answer_copy(question),
-            OUTBOX_QUESTION => self.outbox.answer_groups(question).await,
-            PARKED_QUESTION => self.outbox.answer_parked(question).await,
-            OUTBOX_CHANGE_QUESTION => self.outbox.answer_change(question),
-            LOG_ORDER_QUESTION => self.outbox.answer_order(question),
-            WAITING_QUESTION => self.outbox.answer_waiting(question).await,
-            SHOW_MESSAGE_QUESTION => self.outbox.answer_show(question, &self.data),
-            MESSAGE_CHANGE_QUESTION => self.outbox.answer_change_one(question),
-            SQL_QUESTION | READ_ONLY_SQL_QUESTION => self.data.answer_sql(question),
-            KEY_VALUE_QUESTION => self.data.answer_key_value(question),
-            BACKUP_STORE_QUESTION => self.data.answer_backup(question),
-            RESTORE_STORE_QUESTION => self.data.answer_restore(question),
-            DATABASES_QUESTION => self.data.answer_databases(question),
-            IMPORT_STORE_QUESTION => self.data.answer_import(question),
-            OFFICE_COPIES_QUESTION => self.data.answer_copies(question),
-            FOLLOWERS_QUESTION => self.followers.answer(question),
-            RESTORE_POINT_QUESTION => self.data.answer_point_request(question),
-            CONFLICTS_QUESTION => self.data.answer_conflicts(question),
-            MIGRATIONS_QUESTION => self.data.answer_migrations(question),
-            unknown => {
-                let version = env!("CARGO_PKG_VERSION");
-                let message =
-                    format!("it runs Wattle {version}, which has no question `{unknown}`");
-                Err(CallError::new(ErrorKind::NotLinked, message))
-            }
+            Kind::Delete => self.stores.answer_delete(question),
+            Kind::Open => self.stores.answer_open(question),
+            Kind::Copy => self.stores.answer_copy(question),
+            Kind::Outbox => self.outbox.answer_groups(question).await,
+            Kind::Parked => self.outbox.answer_parked(question).await,
+            Kind::OutboxChange => self.outbox.answer_change(question),
+            Kind::LogOrder => self.outbox.answer_order(question),
+            Kind::Waiting => self.outbox.answer_waiting(question).await,
+            Kind::ShowMessage => self.outbox.answer_show(question, &self.data),
+            Kind::MessageChange => self.outbox.answer_change_one(question),
+            Kind::Sql | Kind::ReadOnlySql => self.data.answer_sql(question),
+            Kind::KeyValue => self.data.answer_key_value(question),
+            Kind::Backup => self.data.answer_backup(question),
+            Kind::Restore => self.data.answer_restore(question),
+            Kind::Databases => self.data.answer_databases(question),
+            Kind::Import => self.data.answer_import(question),
+            Kind::OfficeCopies => self.data.answer_copies(question),
+            Kind::Followers => self.followers.answer(question),
+            Kind::RestorePoint => self.data.answer_point_request(question),
+            Kind::Conflicts => self.data.answer_conflicts(question),
+            Kind::Migrations => self.data.answer_migrations(question),
         }
+    }
+
+    /// Checks the asker's right, and records the outcome unless something else does.
+    fn authorize(&self, kind: Kind, question: &Question) -> Result<(), CallError> {
+        let data_use = kind.data_use(question)?;
+        let outcome = self.state.authorize(question.requester(), &question.target.app, &data_use);
+
+        let request = format!("{} {}", question.name, question.target);
+        let from = match question.from {
+            Some(node) => node.to_string(),
+            None if question.on_socket => FROM_SOCKET.into(),
+            None => "remote API".into(),
+        };
+        let is_logged = data_use != DataUse::Status
+            && !kind.is_logged_by_service()
+            && self.state.mesh_started()?.rights().is_hardened();
+
+        match (&outcome, question.operator) {
+            // The refusal of another node's question is logged as a denied call.
+            (Err(error), operator) if question.from.is_none() => {
+                let why = error.message.clone();
+                self.data.audit.note(AuditEvent::ApiRefused { operator, from, request, why });
+            }
+            (Ok(()), Some(operator)) if is_logged => {
+                let status = http::StatusCode::OK.as_u16();
+                self.data.audit.note(AuditEvent::ApiUsed { operator, from, request, status });
+            }
+            _ => {}
+        }
+        outcome
     }
 
     fn answer_take_over(
@@ -239,6 +263,7 @@ impl QuestionService {
             arguments: arguments.into(),
             operator: proof.and_then(Result::ok).map(|(proof, _)| proof.key),
             from: Some(from),
+            on_socket: false,
         };
         let place = ANSWERS.try_acquire().map_err(|_| {
             let message =
@@ -340,7 +365,7 @@ impl QuestionService {
         answer: impl Stream<Item = Result<Bytes, CallError>> + Send + 'static,
     ) -> BodyStream {
         let stopping = self.state.stopping().clone().cancelled_owned();
-        let may_write = matches!(name, SQL_QUESTION | KEY_VALUE_QUESTION);
+        let may_write = matches!(Kind::named(name), Some(Kind::Sql | Kind::KeyValue));
         BodyStream::new(answer.take_until(async move {
             stopping.await;
             if may_write {
@@ -352,25 +377,26 @@ impl QuestionService {
 
 /// Whether `question` uses or changes a store according to its declaration, which must then reach the other node first.
 fn acts_on_declaration(question: &Question) -> bool {
-    match question.name.as_str() {
+    let Some(kind) = Kind::named(&question.name) else { return false };
+    match kind {
         // A long step is a part of the file, which is not worth decoding here.
-        RESTORE_STORE_QUESTION if question.arguments.len() > 4096 => false,
-        RESTORE_STORE_QUESTION => matches!(question.read(), Ok(RestoreStep::Begin { .. })),
-        "assign-store"
-        | "copy-store"
-        | "delete-store"
-        | "move-store"
-        | "open-store"
-        | "repair-store"
-        | BACKUP_STORE_QUESTION
-        | CONTINUE_STORE_QUESTION
-        | DATABASES_QUESTION
-        | IMPORT_STORE_QUESTION
-        | RESTORE_POINT_QUESTION
-        | KEY_VALUE_QUESTION
-        | READ_ONLY_SQL_QUESTION
-        | SQL_QUESTION
-        | TAKE_OVER_QUESTION => true,
+        Kind::Restore if question.arguments.len() > 4096 => false,
+        Kind::Restore => matches!(question.read(), Ok(RestoreStep::Begin { .. })),
+        Kind::Assign
+        | Kind::Copy
+        | Kind::Delete
+        | Kind::Move
+        | Kind::Open
+        | Kind::Repair
+        | Kind::Backup
+        | Kind::Continue
+        | Kind::Databases
+        | Kind::Import
+        | Kind::RestorePoint
+        | Kind::KeyValue
+        | Kind::ReadOnlySql
+        | Kind::Sql
+        | Kind::TakeOver => true,
         _ => false,
     }
 }

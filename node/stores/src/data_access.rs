@@ -90,7 +90,7 @@ impl DataAccess {
         operation: String,
     ) -> Result<(), CallError> {
         let Question { target, operator, from, .. } = question;
-        if operator.is_some() && !self.remote_operators {
+        if operator.is_some() && !question.on_socket && !self.remote_operators {
             let why =
                 "this node accepts operators' calls only through its own socket (rule: operator)";
             return Err(CallError::new(ErrorKind::NotAllowed, why));

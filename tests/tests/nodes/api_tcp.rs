@@ -114,7 +114,7 @@ async fn a_viewer_reads_over_the_network_and_changes_nothing_anywhere() {
     let looking = ops.token(&site.node, &["--read-only"]).await;
     ops.verb(&site.url(), &looking, &["nodes"]).await.ok();
     let said = ops.verb(&site.url(), &looking, &["rm", "echo"]).await.refused();
-    assert!(said.contains("the token's role is viewer"), "{said}");
+    assert!(said.contains("your role is viewer"), "{said}");
 
     let refused =
         site.node.written("api-refused", |entry| entry["request"] == "POST /v1/leave").await;

@@ -127,7 +127,7 @@ impl Rights {
         let writer = record.version.writer;
         let operator = OperatorKey::from_bytes(*writer.as_bytes());
         let (is_admin, is_operator) =
-            (self.admins.contains(&operator), self.operators.contains_key(&operator));
+            (self.admins.contains(&operator), self.grant(&operator).is_some());
         // A lower rank can't revoke an admin, whatever kind of revocation it uses. A revoked node
         // gains nothing by also being an operator.
         let names: &[Revoked] = match (is_admin, is_operator) {
@@ -244,8 +244,9 @@ impl Rights {
         if self.admins.contains(&operator) {
             return Ok(());
         }
-        if let Some(granted) = self.operators.get(&operator) {
+        if let Some(granted) = self.grant(&operator) {
             return match app {
+                _ if granted.site.is_some() => Err(Unauthorized::SiteOperator { operator }),
                 Some(app) if granted.apps.contains(app) => Ok(()),
                 _ if granted.apps.is_empty() => Err(Unauthorized::ReadOnly { viewer: operator }),
                 _ => Err(Unauthorized::OtherApps { operator, apps: granted.apps.clone() }),

@@ -86,6 +86,12 @@ pub enum Unauthorized {
         /// The app of the link's target.
         to: AppName,
     },
+    /// Its writer's right is limited to the data of one site.
+    #[error("{operator} is the operator of one site, and can't declare anything")]
+    SiteOperator {
+        /// The operator.
+        operator: OperatorKey,
+    },
     /// Its writer has read-only access.
     #[error("{viewer} is a viewer, and can't declare anything")]
     ReadOnly {

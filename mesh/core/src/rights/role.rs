@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use wattle_contracts::id::{AppName, NodeId, OperatorKey};
-use wattle_contracts::record::Revoked;
+use wattle_contracts::id::{AppName, CellName, NodeId, OperatorKey};
+use wattle_contracts::record::{Revoked, Version};
 
-use super::Rights;
+use super::{OperatorGrant, Rights};
 
 /// The role of an operator in a mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,8 +17,26 @@ pub enum Role {
     Admin,
     /// May declare these apps.
     Deployer(BTreeSet<AppName>),
+    /// May read and change the data of one site, and declares nothing.
+    SiteOperator {
+        /// The site's id.
+        site: CellName,
+        /// The apps; all if it is empty.
+        apps: BTreeSet<AppName>,
+    },
     /// Has read-only access.
     Viewer,
+}
+
+/// The reason why a key has no role at a site.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoRole {
+    /// The key is unknown or revoked, or its site is closed.
+    #[error("{0} is not an operator of this mesh (any more)")]
+    Unknown(OperatorKey),
+    /// Its right is for another site.
+    #[error("{0} has rights only at the site {1}: use a node of that site")]
+    OtherSite(OperatorKey, CellName),
 }
 
 impl Role {
@@ -27,7 +45,15 @@ impl Role {
         match self {
             Role::Authority | Role::Admin => true,
             Role::Deployer(apps) => apps.contains(app),
-            Role::Viewer => false,
+            Role::SiteOperator { .. } | Role::Viewer => false,
+        }
+    }
+
+    /// Whether this may use data of `app`, at one site at least.
+    pub fn operates(&self, app: &AppName) -> bool {
+        match self {
+            Role::SiteOperator { apps, .. } => apps.is_empty() || apps.contains(app),
+            _ => self.covers(app),
         }
     }
 
@@ -42,6 +68,7 @@ impl Role {
             Role::Authority => "authority",
             Role::Admin => "admin",
             Role::Deployer(_) => "deployer",
+            Role::SiteOperator { .. } => "site operator",
             Role::Viewer => "viewer",
         }
     }
@@ -50,16 +77,21 @@ impl Role {
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
-        if let Role::Deployer(apps) = self {
+        if let Role::Deployer(apps) | Role::SiteOperator { apps, .. } = self
+            && !apps.is_empty()
+        {
             let apps: Vec<&str> = apps.iter().map(AppName::as_str).collect();
             write!(f, " of {}", apps.join(", "))?;
+        }
+        if let Role::SiteOperator { site, .. } = self {
+            write!(f, " at {site}")?;
         }
         Ok(())
     }
 }
 
 impl Rights {
-    /// The role of `key` in this mesh; `None` for an unknown key or a revoked operator.
+    /// The role of `key` in this mesh; `None` for an unknown key, a revoked operator, or that of a closed site.
     pub fn role(&self, key: &OperatorKey) -> Option<Role> {
         if key.as_bytes() == self.authority().as_bytes() {
             return Some(Role::Authority);
@@ -71,15 +103,36 @@ impl Rights {
         if self.admins.contains(key) {
             return (!self.revoked(&Revoked::Admin(*key))).then_some(Role::Admin);
         }
-        let granted = self.operators.get(key)?;
+        let granted = self.grant(key)?;
         if self.revoked(&Revoked::Operator(*key)) {
             return None;
         }
-        if granted.apps.is_empty() {
-            Some(Role::Viewer)
-        } else {
-            Some(Role::Deployer(granted.apps.clone()))
+
+        let apps = granted.apps.clone();
+        match &granted.site {
+            Some(site) if self.closed_sites.contains(site) => None,
+            Some(site) => Some(Role::SiteOperator { site: site.clone(), apps }),
+            None if apps.is_empty() => Some(Role::Viewer),
+            None => Some(Role::Deployer(apps)),
         }
+    }
+
+    /// The role of `key` on a node of the site `here`.
+    pub fn role_at(&self, key: OperatorKey, here: &CellName) -> Result<Role, NoRole> {
+        match self.role(&key).ok_or(NoRole::Unknown(key))? {
+            Role::SiteOperator { site, .. } if site != *here => Err(NoRole::OtherSite(key, site)),
+            role => Ok(role),
+        }
+    }
+
+    /// The version of the record that states the present right of `key`, other than an admin's.
+    pub fn granted_in(&self, key: &OperatorKey) -> Option<Version> {
+        self.grant(key).map(|grant| grant.version)
+    }
+
+    pub(super) fn grant(&self, key: &OperatorKey) -> Option<&OperatorGrant> {
+        let grants = self.operators.get(key).into_iter().chain(self.site_operators.get(key));
+        grants.max_by_key(|grant| grant.version)
     }
 
     /// Whether any record has told of the operator or node that `revoked` names. Invitations and publishers have none.
@@ -87,7 +140,7 @@ impl Rights {
         match revoked {
             Revoked::Operator(key) | Revoked::Admin(key) => {
                 self.admins.contains(key)
-                    || self.operators.contains_key(key)
+                    || self.grant(key).is_some()
                     || self.is_of_authority(NodeId::from_bytes(*key.as_bytes()))
             }
             Revoked::Node(node) | Revoked::Renewer(node) => self.is_recorded(*node),

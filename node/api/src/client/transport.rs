@@ -34,14 +34,14 @@ pub(super) type RequestBody = UnsyncBoxBody<Bytes, Error>;
 pub enum ApiTransport {
     /// The node's Unix socket.
     Socket(PathBuf),
-    /// Over the network, with a token.
+    /// Over the network.
     Network {
         /// The node's address.
         at: NetworkAddress,
         /// The expected identity of the node.
         node: NodeId,
-        /// The access token, in its text form.
-        token: String,
+        /// The access token, in its text form. Without one, the client proves its key.
+        token: Option<String>,
     },
 }
 
@@ -104,14 +104,6 @@ impl ApiTransport {
         match self {
             ApiTransport::Socket(_) => "node",
             ApiTransport::Network { at, .. } => at.authority.as_str(),
-        }
-    }
-
-    /// The value of the `Authorization` header.
-    pub(super) fn authorization(&self) -> Option<String> {
-        match self {
-            ApiTransport::Socket(_) => None,
-            ApiTransport::Network { token, .. } => Some(format!("Bearer {token}")),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Signed records, certificates and operators.
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AuthorityKey, MeshId, NodeId};
+use wattle_contracts::id::{AuthorityKey, CellName, MeshId, NodeId};
 use wattle_contracts::record::{
     CausalContext, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues, Version,
 };
@@ -144,6 +144,9 @@ pub struct OperatorInfo {
     pub role: String,
     /// The apps that it may declare. An admin may declare all, and a viewer none.
     pub apps: Vec<String>,
+    /// The id of the site to which the right is limited. Such an operator declares nothing, and without `apps` has all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<CellName>,
     /// Whether the key was revoked.
     pub revoked: bool,
 }

@@ -126,7 +126,7 @@ impl SignedInvitation {
         let InvitationBody { key: id, uses, expires, invited, .. } = &self.body;
         let verb = match invited {
             Invited::Node => "wattle up -d --invite TOKEN",
-            Invited::Operator(_) => "wattle access operator accept TOKEN",
+            Invited::Operator(_) => "wattle access operator accept TOKEN --name NAME [--node URL]",
         };
         // On standard error, so that the token alone can be piped.
         eprintln!(

@@ -14,10 +14,11 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{AppName, ComponentId, Digest};
+use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::RecordKey;
 use wattle_contracts::redact::redact;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::authorization::operators::DataUse;
 use wattle_node_api::{
     ApiError, ApplyReply, ApplyRequest, AppsReply, ArtifactReply, CallReply, CallRequest, CallWay,
     CallWayReply, LeaveReply, MetricsReply, SignedCall, SignedCallRequest,
@@ -58,6 +59,7 @@ mod members;
 mod messages;
 mod notice;
 mod offline_sites;
+mod operators;
 mod publishers;
 mod questions;
 mod secrets;
@@ -137,6 +139,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         )
         .route("/v1/config", get(config::list))
         .route("/v1/config/{app}/{component}", patch(config::change))
+        .route("/v1/operators", get(operators::list).post(operators::accept))
         .route("/v1/publishers", get(publishers::list))
         .route("/v1/publishers/{key}", put(publishers::put).delete(publishers::remove))
         .route("/v1/offline-sites/{cell}", put(offline_sites::put).delete(offline_sites::remove))
@@ -260,7 +263,7 @@ async fn apply(
         Ok((app, mut notes)) => {
             notes.extend(deployer.overrides_of(&app));
             // A draft is not signed yet, and connecting to its backends uses the app's secrets.
-            if caller.covers(&app.name) {
+            if caller.has_role(|role| role.covers(&app.name)) {
                 notes.extend(providers.unresponsive_backends(&app).await);
             }
             let clock_off = state.mesh().and_then(|mesh| mesh.wrong_clock());
@@ -332,12 +335,14 @@ fn apply_failure(error: &ApplyError) -> Response {
 }
 
 async fn call(
+    State(state): State<Arc<NodeState>>,
     State(router): State<Arc<CallRouter>>,
     Extension(caller): Extension<Caller>,
     request: Result<Json<CallRequest>, JsonRejection>,
 ) -> Response {
-    let signed = |request: &mut CallRequest| (request.target.clone(), request.signed.take());
-    let (request, signed) = match read_call(&router, &caller, request, signed) {
+    let signed =
+        |request: &mut CallRequest| (request.target.clone(), request.node, request.signed.take());
+    let (request, signed) = match read_call(&state, &router, &caller, request, signed) {
         Ok(read) => read,
         Err(refused) => return *refused,
     };
@@ -348,17 +353,25 @@ async fn call(
 }
 
 /// Reads and authorizes a call request, and returns it with the operator's signature. `parts` returns its target and
-/// extracts the signature.
+/// node, and extracts the signature.
 fn read_call<R>(
+    state: &NodeState,
     router: &CallRouter,
     caller: &Caller,
     request: Result<Json<R>, JsonRejection>,
-    parts: impl FnOnce(&mut R) -> (ComponentId, Option<SignedCallRequest>),
+    parts: impl FnOnce(&mut R) -> (ComponentId, Option<NodeId>, Option<SignedCallRequest>),
 ) -> Result<(R, Option<SignedCall>), Box<Response>> {
     let Json(mut request) =
         request.map_err(|error| Box::new(failure(error.status(), error.body_text())))?;
-    let (target, signed) = parts(&mut request);
+    let (target, node, signed) = parts(&mut request);
     check_call(router, caller, &target)?;
+    // Another node checks the signature of a call itself.
+    if node.is_none_or(|node| node == state.id()) {
+        state
+            .authorize(caller.requester(), &target.app, &DataUse::Call(&target.name))
+            .map_err(call_failure)?;
+    }
+
     let signed = signed.map(SignedCallRequest::read).transpose();
     let signed = signed.map_err(|error| Box::new(failure(StatusCode::BAD_REQUEST, error)))?;
     Ok((request, signed))
@@ -370,7 +383,7 @@ fn check_call(
     caller: &Caller,
     target: &ComponentId,
 ) -> Result<(), Box<Response>> {
-    if !caller.covers(&target.app) {
+    if caller.signs() && !caller.has_role(|role| role.operates(&target.app)) {
         let why = format!("this token does not belong to a deployer of `{}`", target.app);
         return Err(Box::new(failure(StatusCode::FORBIDDEN, why)));
     }

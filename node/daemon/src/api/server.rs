@@ -13,7 +13,8 @@ use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use wattle_node_local::data_dir::SERVICE_SOCKET;
 
-use super::{auth, handlers};
+use super::handlers;
+use super::socket_auth::SocketAuth;
 use crate::node::Node;
 
 /// The API's socket. Its file is removed on drop.
@@ -91,10 +92,10 @@ impl Socket {
 
     /// Serves until `stop`.
     pub(crate) async fn serve(self, node: Arc<Node>, stop: CancellationToken) {
+        let auth =
+            SocketAuth::new(Arc::clone(&node.state), Arc::clone(&node.audit), self.is_for_group);
         let router = handlers::router(node, stop.clone(), handlers::backup::routes());
-        let app =
-            if self.is_for_group { auth::before_group(router) } else { auth::before_owner(router) };
-        let app = app.into_make_service_with_connect_info::<Peer>();
+        let app = auth.before(router).into_make_service_with_connect_info::<Peer>();
         let served =
             axum::serve(self.listener, app).with_graceful_shutdown(stop.cancelled_owned()).await;
         if let Err(error) = served {

@@ -54,7 +54,7 @@ impl Caller {
     }
 
     pub(super) fn filter_parked(&self, mut message: ParkedInfo) -> ParkedInfo {
-        if !self.covers(&message.group.app) {
+        if !self.has_role(|role| role.operates(&message.group.app)) {
             hide(&mut message.why);
         }
         message

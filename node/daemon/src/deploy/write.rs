@@ -1,7 +1,9 @@
 //! Writing records for an operator. When these functions return, the records are durable and in effect on this node.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use wattle_contracts::record::{AppVersion, Record, RecordBody, RecordKey, StoreDeletion, Upgrade};
+use wattle_contracts::record::{
+    AppVersion, Record, RecordBody, RecordKey, SiteOperator, StoreDeletion, Upgrade,
+};
 use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_net::{Mesh, PutError};
 use wattle_node_api::Draft;
@@ -53,6 +55,9 @@ impl Deployer {
         if Upgrade::is_key(&record.key) {
             self.check_members("`wattle mesh upgrade` needs").await?;
             self.check_upgrade_order(&record).await?;
+        }
+        if let Some((key, right)) = SiteOperator::of(&record) {
+            self.check_site_operator(key, &right).await?;
         }
         // With preconditions, a deletion is part of a declaration that replaces the store.
         let deletion = StoreDeletion::of(&record.key).filter(|_| preconditions.is_none());

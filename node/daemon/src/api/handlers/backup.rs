@@ -8,16 +8,18 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use wattle_mesh_core::authorization::operators::DataUse;
 use wattle_node_api::{BackupLine, BackupRequest};
 use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::Database;
 use wattle_node_stores::backup;
 
-use super::{Shared, ndjson};
+use super::{Shared, call_failure, ndjson};
+use crate::api::caller::Caller;
 
 pub(in crate::api) fn routes() -> Router<Shared> {
     Router::new().route("/v1/backup", post(make))
@@ -28,8 +30,15 @@ async fn make(
     State(database): State<Database>,
     State(state): State<Arc<NodeState>>,
     State(stop): State<CancellationToken>,
+    Extension(caller): Extension<Caller>,
     Json(request): Json<BackupRequest>,
 ) -> Response {
+    for app in state.desired().apps() {
+        if let Err(error) = state.authorize(caller.requester(), &app.name, &DataUse::ReadNode) {
+            return call_failure(error);
+        }
+    }
+
     let (lines, answer) = mpsc::channel(64);
     tokio::task::spawn_blocking(move || {
         let line = match copy(&data_dir, &database, &stop, &request.to, &lines) {

@@ -16,6 +16,7 @@ use futures::StreamExt as _;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallHeader, Source};
 use wattle_node_api::{CommandLine, CommandRequest, CommandStart, MAX_STDIN};
+use wattle_node_base::state::NodeState;
 use wattle_runtime::CallContext;
 
 use super::{call_failure, failure, ndjson, read_call};
@@ -23,12 +24,15 @@ use crate::api::caller::Caller;
 use crate::calls::CallRouter;
 
 pub(super) async fn run(
+    State(state): State<Arc<NodeState>>,
     State(router): State<Arc<CallRouter>>,
     Extension(caller): Extension<Caller>,
     request: Result<Json<CommandRequest>, JsonRejection>,
 ) -> Response {
-    let signed = |request: &mut CommandRequest| (request.target.clone(), request.signed.take());
-    let (request, signed) = match read_call(&router, &caller, request, signed) {
+    let signed = |request: &mut CommandRequest| {
+        (request.target.clone(), request.node, request.signed.take())
+    };
+    let (request, signed) = match read_call(&state, &router, &caller, request, signed) {
         Ok(read) => read,
         Err(refused) => return *refused,
     };

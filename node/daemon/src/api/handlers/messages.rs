@@ -15,6 +15,7 @@ use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::Group;
 use wattle_contracts::wire;
+use wattle_mesh_core::authorization::operators::DataUse;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::{
     ApiError, Covered, OutboxChange, OutboxChangeRequest, OutboxHolder, OutboxReply, ParkedQuery,
@@ -23,7 +24,7 @@ use wattle_node_api::{
 use wattle_node_base::state::NodeState;
 use wattle_runtime::PublishError;
 
-use super::{Shared, failure};
+use super::{Shared, call_failure, failure};
 use crate::api::caller::Caller;
 use crate::calls::CallRouter;
 use crate::calls::messaging::Publication;
@@ -31,7 +32,7 @@ use crate::outbox::OutboxAdmin;
 
 /// The routes for messages.
 pub(super) fn routes() -> Router<Shared> {
-    let apply = |what| move |outbox, caller, path| change(what, outbox, caller, path);
+    let apply = |what| move |state, outbox, caller, path| change(what, state, outbox, caller, path);
     Router::new()
         .route("/v1/messages", post(publish))
         .route("/v1/outbox", get(outbox))
@@ -142,6 +143,7 @@ async fn holders(State(state): State<Arc<NodeState>>) -> Response {
 
 async fn change(
     change: OutboxChange,
+    State(state): State<Arc<NodeState>>,
     State(outbox): State<OutboxAdmin>,
     Extension(caller): Extension<Caller>,
     Path((app, group)): Path<(String, String)>,
@@ -150,6 +152,10 @@ async fn change(
         Ok(group) => group,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
+    if let Err(error) = state.authorize(caller.requester(), &group.app, &DataUse::ChangeMessages) {
+        return call_failure(error);
+    }
+
     match outbox.change(caller.key(), OutboxChangeRequest { group, change }).await {
         Ok(done) => Json(done).into_response(),
         Err(error) => failed(error),

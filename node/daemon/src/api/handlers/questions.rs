@@ -16,10 +16,12 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{ComponentId, OperatorKey};
+use wattle_contracts::id::{AppName, ComponentId};
+use wattle_mesh_core::authorization::operators::{DataUse, Requester};
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{AnswerLine, LogLine, LogQuery, MAX_QUESTIONS, QuestionRequest, json_lines};
 use wattle_node_base::question::Question;
+use wattle_node_base::state::NodeState;
 
 use super::{call_failure, failure, ndjson};
 use crate::api::caller::Caller;
@@ -42,7 +44,7 @@ pub(super) async fn ask(
     if let Err(why) = check(&caller, &request) {
         return failure(StatusCode::FORBIDDEN, why);
     }
-    match answer(&questions, caller.key(), request).await {
+    match answer(&questions, caller.requester(), request).await {
         Ok(answer) => ndjson(Body::from_stream(answer)),
         Err(error) => call_failure(error),
     }
@@ -68,14 +70,14 @@ pub(super) async fn ask_all(
 
     let fan_out = Arc::new(Semaphore::new(MAX_FAN_OUT));
     let answers = iter(requests).map(move |request| {
-        lines_of(Arc::clone(&questions), Arc::clone(&fan_out), caller.key(), request)
+        lines_of(Arc::clone(&questions), Arc::clone(&fan_out), caller.requester(), request)
     });
     ndjson(Body::from_stream(answers.flatten_unordered(None).map(Ok::<_, Infallible>)))
 }
 
 fn check(caller: &Caller, request: &QuestionRequest) -> Result<(), String> {
     let app = &request.target.app;
-    if caller.covers(app) {
+    if !caller.signs() || caller.has_role(|role| role.operates(app)) {
         Ok(())
     } else {
         Err(format!("this token does not belong to a deployer of `{app}`"))
@@ -84,14 +86,18 @@ fn check(caller: &Caller, request: &QuestionRequest) -> Result<(), String> {
 
 async fn answer(
     questions: &QuestionService,
-    operator: Option<OperatorKey>,
+    Requester { operator, on_socket }: Requester,
     request: QuestionRequest,
 ) -> Result<BodyStream, CallError> {
     let QuestionRequest { node: to, target, question, arguments, proof } = request;
     let proof = proof.map(|proof| proof.read()).transpose();
     let proof = proof.map_err(|why| CallError::new(ErrorKind::NotAllowed, why.to_string()))?;
     questions
-        .ask(to, Question { target, name: question, arguments, operator, from: None }, proof)
+        .ask(
+            to,
+            Question { target, name: question, arguments, operator, from: None, on_socket },
+            proof,
+        )
         .await
 }
 
@@ -99,7 +105,7 @@ async fn answer(
 fn lines_of(
     questions: Arc<QuestionService>,
     fan_out: Arc<Semaphore>,
-    operator: Option<OperatorKey>,
+    requester: Requester,
     request: QuestionRequest,
 ) -> BoxStream<'static, String> {
     let from = request.node;
@@ -109,7 +115,7 @@ fn lines_of(
     };
     let begun = async move {
         let _permit = fan_out.acquire().await;
-        answer(&questions, operator, request).await
+        answer(&questions, requester, request).await
     };
     let values = once(begun).flat_map(move |answer| {
         // Parse and serialize again, so that one node can't forge the response of another.
@@ -138,18 +144,26 @@ pub(super) struct LogsQuery {
 
 /// The logs of this node's components.
 pub(super) async fn logs(
+    State(state): State<Arc<NodeState>>,
     State(logs): State<Arc<Logs>>,
     State(stop): State<CancellationToken>,
     Extension(caller): Extension<Caller>,
     Query(LogsQuery { lines, follow, after, of }): Query<LogsQuery>,
 ) -> Response {
+    let is_hardened = state.mesh().is_some_and(|mesh| mesh.rights().is_hardened());
+    let check = move |app: &AppName| state.authorize(caller.requester(), app, &DataUse::ReadNode);
+    let named = of.as_deref().and_then(|of| of.split('/').next()?.parse::<AppName>().ok());
+    if let Some(Err(error)) = named.filter(|_| is_hardened).map(|app| check(&app)) {
+        return call_failure(error);
+    }
+
     let mut query = LogQuery { follow, after, ..LogQuery::default() };
     query.lines = lines.unwrap_or(query.lines);
     let asked = move |component: &ComponentId| match &of {
         None => true,
         Some(of) => component.app.as_str() == of || component.to_string() == *of,
     };
-    let wanted = move |component: &ComponentId| caller.covers(&component.app) && asked(component);
+    let wanted = move |component: &ComponentId| asked(component) && check(&component.app).is_ok();
     let lines = logs.read(&query, wanted).take_until(stop.cancelled_owned());
     let text = |lines: Vec<Arc<LogLine>>| -> String {
         lines.iter().map(|line| json_line(&**line)).collect()

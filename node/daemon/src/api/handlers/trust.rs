@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use http_body_util::BodyExt as _;
-use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
+use wattle_contracts::id::{AppName, Fingerprint, NodeId};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked, Site, SiteRecord as _};
 use wattle_contracts::trust::NodeCertificate;
 use wattle_contracts::wire::RELEASE_0_4;
@@ -20,9 +20,8 @@ use wattle_mesh_core::rights::Rights;
 use wattle_mesh_net::{Mesh, RecordSnapshot, WallClock};
 use wattle_node_api::{
     AppRecordReply, Base64Wire, BatchRequest, CausalContextReply, CertificateRequest,
-    CertificatesReply, DRAFT, DRAFT_PINNED, DraftsReply, FingerprintsReply, FormerAuthority,
-    OperatorInfo, OperatorsReply, RecordReply, RecordRequest, RenewerInfo, RevokedInfo,
-    WITH_VERSIONS,
+    CertificatesReply, DRAFT, DRAFT_PINNED, DraftsReply, FingerprintsReply, RecordReply,
+    RecordRequest, WITH_VERSIONS,
 };
 use wattle_node_base::state::NodeState;
 
@@ -42,7 +41,6 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/v1/records/batch", post(take_batch))
         .route("/v1/stamps/{*key}", get(causal_context))
         .route("/v1/prints/{*of}", get(prints))
-        .route("/v1/operators", get(operators))
         .route("/v1/papers", get(certificates).post(certificate))
         .route("/v1/papers/{node}", get(certificate_of))
 }
@@ -353,60 +351,6 @@ fn members(records: &RecordSnapshot, invitation: &str) -> BTreeSet<Fingerprint> 
     records.iter().filter_map(member).collect()
 }
 
-async fn operators(State(state): State<Arc<NodeState>>) -> Response {
-    let Some(mesh) = state.mesh() else { return starting() };
-    let (records, rights) = (mesh.records(), mesh.rights());
-    let info = |key: &OperatorKey, name: &str, apps: Option<Vec<String>>| {
-        let (role, revoked) = match &apps {
-            None => ("admin", Revoked::Admin(*key)),
-            Some(apps) if apps.is_empty() => ("viewer", Revoked::Operator(*key)),
-            Some(_) => ("operator", Revoked::Operator(*key)),
-        };
-        OperatorInfo {
-            key: key.to_string(),
-            name: name.into(),
-            role: role.into(),
-            apps: apps.unwrap_or_default(),
-            revoked: rights.revoked(&revoked),
-        }
-    };
-    let operators = records.iter().filter_map(|record| match (&record.key, &record.body) {
-        (RecordKey::Admin(key), RecordBody::Admin(admin)) => Some(info(key, &admin.name, None)),
-        (RecordKey::Operator(key), RecordBody::Operator(operator)) => {
-            let apps = operator.apps.iter().map(ToString::to_string).collect();
-            Some(info(key, &operator.name, Some(apps)))
-        }
-        _ => None,
-    });
-    let renewers = records.iter().filter_map(|record| match (&record.key, &record.body) {
-        (RecordKey::Renewer(node), RecordBody::Renewer(delegation)) => Some(RenewerInfo {
-            node: *node,
-            certificate_lifetime_secs: delegation.body.certificate_lifetime.as_secs(),
-            until: delegation.body.expires.0,
-            revoked: rights.renewer(*node).is_none(),
-        }),
-        _ => None,
-    });
-    let revoked = records.iter().filter_map(|record| match (&record.key, &record.body) {
-        (RecordKey::Revocation(key), RecordBody::Revocation(revocation)) => {
-            Some(RevokedInfo { key: key.to_string(), reason: revocation.reason.clone() })
-        }
-        _ => None,
-    });
-    let former = rights.former_authorities();
-    Json(OperatorsReply {
-        authority: rights.authority(),
-        former_authorities: former
-            .map(|(key, until)| FormerAuthority { key, until: until.0 })
-            .collect(),
-        only_operators: rights.has_operators(),
-        operators: operators.collect(),
-        renewers: renewers.collect(),
-        revoked: revoked.collect(),
-    })
-    .into_response()
-}
-
 /// The effective certificates of all members.
 async fn certificates(State(state): State<Arc<NodeState>>) -> Response {
     let Some(mesh) = state.mesh() else { return starting() };
@@ -455,6 +399,6 @@ async fn certificate(
     }
 }
 
-fn starting() -> Response {
+pub(super) fn starting() -> Response {
     failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting")
 }

@@ -3,10 +3,13 @@
 
 use std::sync::PoisonError;
 
+use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallRoute, OperatorCall, OperatorCallProof};
 use wattle_contracts::record::{Denial, Rule};
 use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::authorization::operators::{DataUse, Requester};
 use wattle_mesh_net::WallClock;
+use wattle_node_base::rpc::Protocol;
 
 use super::{CallAuthorizer, End};
 
@@ -41,17 +44,30 @@ impl CallAuthorizer {
         if !proof.proves(&asks) {
             return Err(format!("{key} has not signed this call for this node"));
         }
-        match mesh.rights().role(&key) {
-            Some(role) if role.covers(&route.target.app) => {}
-            Some(role) => return Err(format!("{key} only has the role {role}")),
-            None => return Err(format!("{key} is not an operator of this mesh (any more)")),
-        }
+
+        // A question has a rule of its own, which is checked once its arguments are read.
+        let is_question = Protocol::of(route) == Some(Protocol::Questions);
+        let target = &route.target;
+        let data_use = if is_question { DataUse::Status } else { DataUse::Call(&target.name) };
+        let requester = Requester { operator: Some(key), on_socket: false };
+        self.state.authorize(requester, &target.app, &data_use).map_err(|error| error.message)?;
+
         let mut once = self.operator_calls.lock().unwrap_or_else(PoisonError::into_inner);
         let now = WallClock::default().now();
         let uptime = u64::try_from(self.state.uptime().as_millis()).unwrap_or(u64::MAX);
         once.set_start(UnixMillis(now.0.saturating_sub(uptime)));
         once.take(now, key, proof.at, proof.nonce)
             .map_err(|refusal| format!("the call signed by {key} was rejected: {refusal}"))?;
+        drop(once);
+
+        if !is_question && mesh.rights().is_hardened() {
+            self.audit.note(AuditEvent::ApiUsed {
+                operator: key,
+                from: "mesh".into(),
+                request: format!("call {target}"),
+                status: http::StatusCode::OK.as_u16(),
+            });
+        }
         Ok(arguments)
     }
 }
