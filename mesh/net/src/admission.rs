@@ -270,7 +270,7 @@ impl AdmissionHandler {
         self.registry.check_expiry(&certificate, now)?;
         let rights = self.registry.rights();
         for certificate in [&hello.certificate, &certificate] {
-            if !rights.bound_labels_by(certificate).admits(&hello.cell) {
+            if !rights.bound_labels_by(certificate).may_connect_as(&hello.cell) {
                 let rejection = if rights.is_hardened() {
                     PeerRejection::UnboundCell
                 } else {

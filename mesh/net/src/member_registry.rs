@@ -276,8 +276,9 @@ impl MemberRegistry {
     pub(super) fn check_site(&self, node: NodeId) -> Result<(), MembershipEnded> {
         let rights = self.rights();
         let site = self.cells.of(node);
-        let is_elsewhere =
-            |(shown, _): &(NodeCertificate, Instant)| !rights.bound_labels_by(shown).admits(&site);
+        let is_elsewhere = |(shown, _): &(NodeCertificate, Instant)| {
+            !rights.bound_labels_by(shown).may_connect_as(&site)
+        };
         if rights.is_hardened() && self.shown().get(&node).is_some_and(is_elsewhere) {
             return Err(MembershipEnded::OtherSite(site));
         }

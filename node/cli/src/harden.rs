@@ -21,6 +21,7 @@ use crate::site::{Consent, NamedSite, fetch_roster, member_name};
 const WHAT_STOPS: &str = "\
 Hardening can't be undone. These stop working:
   commands that read or change an app's data or messages without an operator's key, also on the node's own machine
+  `wattle node backup` without a key, and access tokens without --at, except for metrics
   labels that a node gives itself with --label; put them into its invitation
   nodes that are older than Wattle 0.4
   a rollback at one site that stops the others, unless that site is a pilot that you named
@@ -131,6 +132,11 @@ impl HardeningPlan {
             NamedSite::Id(facts.site.clone())
         );
 
+        ensure!(
+            facts.stick_offices.is_subset(&settings.central),
+            "nothing was changed: offline sites exchange their sticks with {}. Name each such site with --central",
+            self.names(&facts.stick_offices)
+        );
         for keeper in self.parts(SharedKind::KeeperOfSites) {
             ensure!(
                 keeper.sites.is_subset(&settings.central),
@@ -155,7 +161,7 @@ impl HardeningPlan {
             let name = member.map_or_else(|| "a former member".into(), member_name);
             format!("{name} {}: {}", claim.member.short(), labels(&claim.labels))
         });
-        text += &section("These nodes have only claimed their labels, and keep them:", claims);
+        text += &section("These nodes keep labels that no invitation gave them:", claims);
 
         text += &self.exposure();
         let _ = writeln!(text, "The settings will be: {}.", self.summary());
@@ -212,7 +218,9 @@ fn members(roster: &SitesReply) -> impl Iterator<Item = &MemberInfo> {
 /// The entry that confirms the claims of `member`. One without an invitation always gets it, since it may have no record yet.
 fn confirmation(member: &MemberInfo) -> Option<MemberBinding> {
     let mut entry = MemberBinding::new(member.binding.member, member.binding.invitation);
-    entry.labels.clone_from(&member.claimed);
+    // Its binding may reach a new node later than this record.
+    entry.labels.clone_from(&member.binding.labels);
+    entry.labels.extend(member.claimed.clone());
     (entry.invitation.is_none() || !entry.labels.is_empty()).then_some(entry)
 }
 

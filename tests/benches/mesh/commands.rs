@@ -9,7 +9,7 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones:
-  results    sale across same-node http websockets durable blobs bodies stores sql messages later
+  results    sale hardened across same-node http websockets durable blobs bodies stores sql messages later
              adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
   history    copies history-sales restore import all-sites
   lines      tcp quiet quiet-30 thin satellite
@@ -21,8 +21,9 @@ WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with 
 A run without --quick writes each section of tests/benches/mesh/results.md of which it has measured all rows.";
 
 /// The rows of the section "Results".
-const RESULTS: [&str; 23] = [
+const RESULTS: [&str; 24] = [
     "sale",
+    "hardened",
     "across",
     "same-node",
     "http",

@@ -18,6 +18,7 @@ mod first_call;
 mod first_steps;
 mod framed;
 mod guest_client;
+mod hardened;
 mod hello;
 mod helper;
 mod history;
@@ -101,6 +102,9 @@ async fn measure(options: &Options) -> Result<()> {
     }
     if options.wants("sale") {
         sale::measure(options, &mut report).await?;
+    }
+    if options.wants("hardened") {
+        hardened::measure(options, &mut report).await?;
     }
     if options.wants("across") {
         across::measure(options, &mut report).await?;

@@ -232,9 +232,7 @@ pub(crate) async fn sell_for(
     connections: usize,
     time: Duration,
 ) -> Result<Timed> {
-    let load = load::put(server, SELL, connections, time).await?;
-    let all = Duration::from_secs_f64(load.times.len() as f64 / load.rate);
-    Ok(Timed { all, each: load.times })
+    Timed::requests(server, SELL, connections, time).await
 }
 
 /// Waits until the office has booked all sales of the till at `gateway`.
@@ -258,7 +256,7 @@ pub(crate) async fn open_shop(site: &Site, manifest: &str) -> Result<(Node, Node
 }
 
 /// Applies `manifest` and sets a price through `admin`, and waits until `till` sells.
-async fn deploy(site: &Site, manifest: &str, admin: &Node, till: &Node) -> Result<()> {
+pub(crate) async fn deploy(site: &Site, manifest: &str, admin: &Node, till: &Node) -> Result<()> {
     for part in PARTS {
         let migrations = places::root().join("examples/retail").join(part).join("sql");
         site.sign_folder(&migrations, &format!("{part}-sql"))?;
@@ -271,7 +269,7 @@ async fn deploy(site: &Site, manifest: &str, admin: &Node, till: &Node) -> Resul
     succeeds(till.http().await?, SELL).await
 }
 
-async fn succeeds(gateway: SocketAddr, exchange: Exchange) -> Result<()> {
+pub(crate) async fn succeeds(gateway: SocketAddr, exchange: Exchange) -> Result<()> {
     wait(exchange.path, async || load::put(gateway, exchange, 1, Duration::ZERO).await.map(drop))
         .await
 }

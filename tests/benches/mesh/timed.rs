@@ -1,12 +1,14 @@
 //! Times repeated operations on two sides, and compares them.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Error, Result};
 use futures::future::BoxFuture;
 
+use crate::load::{self, Exchange};
 use crate::node::Node;
 use crate::report::{Comparison, Target};
 use crate::statistics::{Latencies, grouped, median, micros, nanos_since, rate};
@@ -24,6 +26,18 @@ impl Timed {
     pub(crate) fn together(count: u32, all: Duration) -> Self {
         let mean = all.as_nanos() / u128::from(count.max(1));
         Self { all, each: vec![u64::try_from(mean).unwrap_or(u64::MAX); count as usize] }
+    }
+
+    /// Repeats an HTTP `exchange` on several connections.
+    pub(crate) async fn requests(
+        server: SocketAddr,
+        exchange: Exchange,
+        connections: usize,
+        time: Duration,
+    ) -> Result<Self> {
+        let load = load::put(server, exchange, connections, time).await?;
+        let all = Duration::from_secs_f64(load.times.len() as f64 / load.rate);
+        Ok(Self { all, each: load.times })
     }
 
     /// Makes `tasks` concurrent calls of a component's `function`. Each returns a list of nanoseconds, or an error.

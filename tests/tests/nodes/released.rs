@@ -4,6 +4,7 @@
 
 mod fixtures;
 mod folders;
+mod hardening;
 mod messages;
 mod mixed;
 mod promises;

@@ -102,6 +102,11 @@ impl BoundLabels {
         is_its_site || self.is_leaving(site)
     }
 
+    /// Whether it may connect as a node of `site`. One whose record is missing may, since it may be the only source of that.
+    pub fn may_connect_as(&self, site: &CellName) -> bool {
+        self.admits(site) || self.site().is_none() && self.claims == Claims::AwaitingRecord
+    }
+
     fn is_leaving(&self, site: &CellName) -> bool {
         self.is_moved_from(site) && !self.barred_sites.contains(site)
     }
@@ -147,11 +152,14 @@ impl Rights {
     /// The bound labels of a node that presents `shown`, a proven certificate that may not be recorded yet.
     pub fn bound_labels_by(&self, shown: &NodeCertificate) -> BoundLabels {
         let first = self.first(shown.body.node);
-        // A certificate that the authority has issued since then lacks the invitation, whose labels still hold.
         let recorded = self.admitted(first).map(|one| &one.first_certificate);
-        let recorded = recorded.filter(|_| self.is_hardened() && shown.invitation.is_none());
-        let certificate = recorded.unwrap_or(shown);
-        BoundLabels::in_mesh(self.hardening(), first, Some(certificate), self.binding(first))
+        // A certificate that the authority has issued later lacks the invitation, whose labels still hold.
+        let certificate = if self.is_hardened() && shown.invitation.is_none() {
+            recorded.or(shown.invite_key().is_none().then_some(shown))
+        } else {
+            Some(shown)
+        };
+        BoundLabels::in_mesh(self.hardening(), first, certificate, self.binding(first))
     }
 
     /// The binding that an admin changes and signs in order to bind `node` to further labels.

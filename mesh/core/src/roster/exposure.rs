@@ -50,7 +50,7 @@ impl Roster {
                 let tiebreaker = spec.replication.iter().flat_map(|it| &it.tiebreaker);
                 let keepers = tiebreaker.chain(spec.history().map(|history| &history.on));
                 parts.extend(keepers.map(|on| part(name, SharedKind::KeeperOfSites, on)));
-            } else if spec.per.is_none() {
+            } else if spec.per.is_none() && spec.writers.is_none() {
                 parts.push(part(name, SharedKind::StoreWithoutWriters, &spec.on));
             }
         }

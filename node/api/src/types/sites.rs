@@ -97,6 +97,8 @@ pub struct HardeningFacts {
     pub has_operators: bool,
     /// The names of the members that are not known to run Wattle 0.4.
     pub outdated: Vec<String>,
+    /// The sites with which offline sites exchange bundles.
+    pub stick_offices: BTreeSet<CellName>,
     /// The parts of apps that no single site owns.
     pub shared: Vec<SharedPart>,
 }

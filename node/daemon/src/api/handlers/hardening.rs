@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use wattle_contracts::record::OfflineSite;
 use wattle_contracts::wire::RELEASE_0_4;
 use wattle_node_api::HardeningFacts;
 use wattle_node_base::state::NodeState;
@@ -21,10 +22,12 @@ pub(super) async fn describe(State(state): State<Arc<NodeState>>) -> Response {
     let roster = mesh.roster();
     let records = mesh.records();
     let apps = records.iter().filter_map(|record| record.app());
+    let offline = records.iter().filter_map(OfflineSite::offline_or_online);
     let facts = HardeningFacts {
         site: state.cell(),
         has_operators: state.has_operators(),
         outdated: outdated.into_iter().map(|node| state.node_name(node)).collect(),
+        stick_offices: offline.map(|(_, site)| site.via).collect(),
         shared: apps.flat_map(|app| roster.shared_parts(app)).collect(),
     };
     Json(facts).into_response()

@@ -1,0 +1,117 @@
+//! A chain that version 0.3 has set up is upgraded and hardened while it sells.
+
+use std::cell::Cell;
+use std::path::PathBuf;
+
+use wattle_tests::command::Answer;
+use wattle_tests::manifest::ManifestText;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode, Up, paths};
+
+use super::V0_3;
+use super::store_upgrades::announced;
+
+/// A message is a statement that its handler runs.
+const MANIFEST: &str = r#"app = "chain"
+component.till = { wasm = "clerk.wasm", on = { role = "till" }, per = "cell", uses = ["shop", "sales"] }
+component.office = { wasm = "clerk.wasm", on = { cell = "hq" }, uses = ["books"] }
+provider.shop = { contract = "wattle:sql", on = { role = "till" }, per = "cell" }
+provider.books = { contract = "wattle:sql", on = { cell = "hq" } }
+provider.sales = { contract = "wattle:messaging", subjects = ["sales"], outbox = "shop" }
+subscribe = [{ component = "office", subjects = ["sales"], inbox = "books" }]
+"#;
+
+/// An admin who also sells, and counts the sales.
+struct Owner {
+    key: PathBuf,
+    sold: Cell<u32>,
+}
+
+impl Owner {
+    async fn run(&self, node: &TestNode, args: &[&str]) -> Answer {
+        node.verb([args, &["--operator-key", self.key.to_str().unwrap()]].concat()).await
+    }
+
+    async fn sell(&self, till: &TestNode) {
+        self.sold.update(|sold| sold + 1);
+        let sale = self.sold.get();
+        let script = format!("\"begin; publish sales INSERT INTO sales VALUES ({sale}); commit\"");
+        let said = self.run(till, &["call", "chain/till", "run", &script]).await.ok();
+        assert!(said.starts_with("ok("), "{said}");
+    }
+
+    /// Waits until a till that has just started has its database, and sells.
+    async fn open(&self, till: &TestNode) {
+        eventually("the till has its database", PATIENCE, async || {
+            let answer = self.run(till, &["call", "chain/till", "run", "\"begin; commit\""]).await;
+            holds(answer.stdout.starts_with("ok("), answer)
+        })
+        .await;
+        self.sell(till).await;
+    }
+}
+
+async fn upgrade(node: &mut TestNode) {
+    assert!(node.stop(PATIENCE).await.success());
+    node.program(&paths::wattle());
+    node.restart().await;
+}
+
+#[tokio::test]
+async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells";
+    let Some(old) = V0_3.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let invite = mesh.invite(["--labels", "cell=north,role=till"]).await;
+    let node = |name: &str| mesh.node(name).program(&old).args(["--name", name]);
+    let [mut office, mut north, mut south] = Up::start_all([
+        node("office").label("cell", "hq"),
+        node("north-1").invited(&invite.token),
+        node("south-1").label("cell", "south").label("role", "till"),
+    ])
+    .await;
+    office.sees(&[&north, &south], PATIENCE).await;
+    office.apply(&ManifestText::new(MANIFEST).write(&mesh, "chain.toml").await).await.ok();
+    office.verb(["sql", "chain/books", "CREATE TABLE sales (sale)"]).await.ok();
+    let owner = Owner { key: mesh.admin(&office).await, sold: Cell::new(0) };
+    owner.open(&north).await;
+
+    tokio::join!(upgrade(&mut office), owner.open(&south));
+    tokio::join!(upgrade(&mut north), owner.sell(&south));
+    owner.open(&north).await;
+    announced(&office, &north).await;
+    let why = owner.run(&office, &["mesh", "harden", "--yes"]).await.refused();
+    assert!(why.contains("not known to have it: south-1;"), "{why}");
+
+    tokio::join!(upgrade(&mut south), owner.sell(&north));
+    owner.open(&south).await;
+    announced(&office, &south).await;
+    assert!(office.verb(["doctor"]).await.stdout.contains("wattle mesh harden"));
+    let listed = owner.run(&office, &["mesh", "harden"]).await.refused();
+    for part in ["operator's key", "cell=south", "no `writers`", "chain/books", "--yes"] {
+        assert!(listed.contains(part), "{part}: {listed}");
+    }
+
+    // One shop is switched off meanwhile, and no sale of the other may fail.
+    assert!(south.stop(PATIENCE).await.success());
+    let sales = eventually("the till knows of the hardening", PATIENCE, async || {
+        owner.sell(&north).await;
+        let roster = north.api("/v1/sites").await;
+        holds(roster["hardening"].is_object(), roster)
+    });
+    let (hardened, ()) = tokio::join!(owner.run(&office, &["mesh", "harden", "--yes"]), sales);
+    assert!(hardened.ok().contains("central sites: hq"));
+    owner.sell(&north).await;
+    north.verb(["sql", "chain/shop", "SELECT 1"]).await.refused();
+    south.restart().await;
+    owner.open(&south).await;
+
+    let query = ["sql", "chain/books", "--csv", "SELECT count(*), count(DISTINCT sale) FROM sales"];
+    let expected = format!("{0},{0}", owner.sold.get());
+    eventually("each sale is booked once", PATIENCE, async || {
+        let books = owner.run(&office, &query).await;
+        holds(books.stdout.lines().nth(1) == Some(&expected), books)
+    })
+    .await;
+}
