@@ -306,6 +306,10 @@ impl AuditEvent {
             Self::SecretUsed { component, name, .. } => {
                 Some(format!("secret-used {component} {name}"))
             }
+            Self::SecretHandedOver { component, name, to } => {
+                Some(format!("secret-handed-over {component} {name} {to}"))
+            }
+            Self::WitnessFailed { node, .. } => Some(format!("witness-failed {node}")),
             Self::BundleRefused { index, .. } => Some(format!("bundle-refused {index}")),
             Self::Admitted { node, .. } => Some(format!("admitted {node}")),
             Self::ComponentFailed { component, .. } => {

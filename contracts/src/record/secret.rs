@@ -24,6 +24,11 @@ pub struct SealedKey {
     pub sealed: Vec<u8>,
 }
 
+impl SealedKey {
+    /// The length of [`Self::sealed`].
+    pub const BYTES: usize = 80;
+}
+
 impl Secret {
     /// The longest value, in bytes.
     pub const MAX_VALUE: usize = 32 * 1024;
@@ -37,7 +42,9 @@ impl Secret {
         if self.sealed.len() > Self::MAX_SEALED {
             return Err(BoundsError::SecretTooLong(self.sealed.len()));
         }
-        if self.keys.len() > Self::MAX_NODES || self.keys.iter().any(|key| key.sealed.len() != 80) {
+        if self.keys.len() > Self::MAX_NODES
+            || self.keys.iter().any(|key| key.sealed.len() != SealedKey::BYTES)
+        {
             return Err(BoundsError::SecretKeys);
         }
         Ok(())

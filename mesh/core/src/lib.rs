@@ -10,12 +10,14 @@
 
 pub mod admission;
 pub mod app_versions;
+pub mod audit;
 pub mod authorization;
 pub mod backlog;
 pub mod bundles;
 pub mod cells;
 pub mod clock;
 pub mod consensus;
+pub mod custodians;
 pub mod declare;
 pub mod deployment;
 pub mod desired_state;

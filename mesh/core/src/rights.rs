@@ -21,6 +21,7 @@ mod authorization;
 mod bound_labels;
 mod certificates;
 mod error;
+mod exposed_invitations;
 mod grace;
 mod node_key_rotation;
 mod role;
@@ -294,6 +295,9 @@ impl Rights {
         // A recorded member stays until it has handed over its messages, and is revoked.
         if place.is_none() && self.closed_sites.covers(&body.labels) {
             return Err(NotAMember::SiteClosed);
+        }
+        if place.is_none() && self.is_exposed(body) {
+            return Err(NotAMember::InvitationExposed);
         }
         if place.is_none() && now > body.expires.plus(NodeCertificate::CLOCK_TOLERANCE) {
             return Err(NotAMember::InvitationExpired);

@@ -90,7 +90,7 @@ pub(crate) fn encode(
     if data.len() > MAX_FRAME {
         return Err(TooLong(data.len()).into());
     }
-    let compressed = (encoding != Encoding::Plain).then(|| zstd::bulk::compress(data, LEVEL));
+    let compressed = (encoding != Encoding::Plain).then(|| compress(data));
     let (flag, data) = match &compressed {
         Some(Ok(compressed)) if compressed.len() < data.len() => (ZSTD, compressed.as_slice()),
         _ => (UNCOMPRESSED, data),
@@ -119,16 +119,22 @@ pub(crate) fn decode(
     }
     match stored.try_get_u8() {
         Ok(UNCOMPRESSED) => Ok(stored.freeze()),
-        Ok(ZSTD) => {
-            let size = zstd::zstd_safe::get_frame_content_size(&stored).ok().flatten();
-            let size = size.and_then(|size| usize::try_from(size).ok());
-            match size.ok_or(FrameError::Malformed)? {
-                size if size > MAX_FRAME => Err(TooLong(size).into()),
-                size => zstd::bulk::decompress(&stored, size)
-                    .map(Bytes::from)
-                    .map_err(|_| FrameError::Malformed),
-            }
-        }
+        Ok(ZSTD) => decompress(&stored, MAX_FRAME),
         _ => Err(FrameError::Malformed),
     }
+}
+
+/// Compresses the data of a frame.
+pub fn compress(data: &[u8]) -> std::io::Result<Vec<u8>> {
+    zstd::bulk::compress(data, LEVEL)
+}
+
+/// Reverses [`compress`], unless the data has more than `max_bytes`.
+pub fn decompress(compressed: &[u8], max_bytes: usize) -> Result<Bytes, FrameError> {
+    let size = zstd::zstd_safe::get_frame_content_size(compressed).ok().flatten();
+    let size = size.and_then(|size| usize::try_from(size).ok()).ok_or(FrameError::Malformed)?;
+    if size > max_bytes {
+        return Err(TooLong(size).into());
+    }
+    zstd::bulk::decompress(compressed, size).map(Bytes::from).map_err(|_| FrameError::Malformed)
 }

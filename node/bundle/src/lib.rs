@@ -14,7 +14,7 @@ mod writer;
 
 pub use deframer::{Deframer, TooLong, length_prefix};
 pub use event::PackEvent;
-pub use frame::{BundleKey, Encoding, FrameError, MAX_FRAME};
+pub use frame::{BundleKey, Encoding, FrameError, MAX_FRAME, compress, decompress};
 pub use reader::{PartReader, Parts, ReadError};
 pub use stick::{FoundIndex, Stick, StickError, StickWriter};
 pub use writer::BundleWriter;

@@ -36,7 +36,7 @@ pub(super) enum AuditVerb {
 #[derive(Args)]
 #[command(mut_arg("site_label", |site| {
     site.value_name("NAME")
-        .help("Use the copies that bundles have brought from this offline site, instead of this node's own log")
+        .help("Use the office's copies of the logs of this site, instead of this node's own log")
 }))]
 struct Data {
     /// The node's data folder.
@@ -59,7 +59,8 @@ impl Data {
         let all = AuditCopy::nodes_in(&site)?;
         ensure!(
             !all.is_empty(),
-            "{} has no audit log of {cell}: the node of the office that took the site's first bundle keeps them",
+            "{} has no audit log of {cell}: the oldest node of the office keeps those of a connected site, and the node that took \
+             its first bundle those of an offline one",
             self.data.display()
         );
         let is_selected =

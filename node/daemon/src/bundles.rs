@@ -3,9 +3,12 @@
 //! Records and signed files are handled here. Every other kind of data implements [`Cargo`].
 
 mod audit;
+mod audit_line;
+mod callers;
 mod cargo;
 mod cell;
 mod certificates;
+mod clear;
 mod contents;
 mod each_side;
 mod error;
@@ -60,6 +63,7 @@ pub(crate) struct Bundles {
     cargo: Vec<Arc<dyn Cargo>>,
     exchanges: Exchanges,
     audit: Arc<Audit>,
+    audit_cargo: Arc<AuditCargo>,
     folder: PathBuf,
     /// Held while a bundle is packed or taken.
     busy: Mutex<()>,
@@ -73,10 +77,21 @@ impl Bundles {
         files: Files,
         cargo: Vec<Arc<dyn Cargo>>,
         audit: Arc<Audit>,
+        audit_cargo: Arc<AuditCargo>,
         folder: PathBuf,
     ) -> Self {
         let exchanges = Exchanges::open(folder.join("exchanges"), files.loader.clone());
-        Self { state, keys, files, cargo, exchanges, audit, folder, busy: Mutex::default() }
+        Self {
+            state,
+            keys,
+            files,
+            cargo,
+            exchanges,
+            audit,
+            audit_cargo,
+            folder,
+            busy: Mutex::default(),
+        }
     }
 
     fn mesh(&self) -> Result<&Mesh, BundleError> {
@@ -92,9 +107,11 @@ impl Bundles {
     fn route_to(&self, peer: &CellName) -> Result<Route, BundleError> {
         let (own, records) = (self.own_cell()?, self.mesh()?.records());
         let route = Route::between(&own, peer, |key| records.get(key));
-        route.ok_or_else(|| {
+        let route = route.ok_or_else(|| {
             BundleError::undeclared(&own, peer, &records, self.state.desired().site_titles())
-        })
+        })?;
+        route.check_office(&self.mesh()?.rights()).map_err(BundleError::Refused)?;
+        Ok(route)
     }
 
     fn cargo_of(&self, kind: CargoKind) -> Option<&dyn Cargo> {

@@ -298,6 +298,7 @@ impl Node {
         let spool = data_dir.bundles().join("spool");
         let log_cargo = Arc::new(LogCargo::new(state.clone(), logs.clone(), spool, log_copies));
         let carrier = Carrier::new(data.clone(), followers.clone(), data_dir.bundles());
+        let audit_cargo = Arc::new(AuditCargo::new(state.clone(), audit.clone(), data_dir.clone()));
         // In the order of their importance.
         let cargo: Vec<Arc<dyn Cargo>> = vec![
             Arc::new(SecretCargo {
@@ -313,7 +314,7 @@ impl Node {
             }),
             Arc::new(OfficeCopyCargo(carrier.clone())),
             Arc::new(SegmentCargo(carrier)),
-            Arc::new(AuditCargo::new(state.clone(), audit.clone(), data_dir.clone())),
+            audit_cargo.clone(),
             log_cargo.clone(),
         ];
         let files = Files {
@@ -328,6 +329,7 @@ impl Node {
             files,
             cargo,
             audit.clone(),
+            audit_cargo,
             data_dir.bundles(),
         ));
         let starter = Starter::new(

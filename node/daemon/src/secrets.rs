@@ -5,7 +5,8 @@
 //! component now but can't open the secret asks one that can. That node seals it to the requester alone, by the same
 //! rule: the requester carries the labels that the component requires.
 //!
-//! A secret of a component that is not declared yet is sealed only to the node through which it is put.
+//! A secret of a component that is not declared yet is sealed only to the node through which it is put, or in a
+//! hardened mesh to central nodes.
 //!
 //! The secret of a per-site component is also sealed to a few nodes that all sites reach ([`sites`]).
 //!
@@ -29,7 +30,8 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ConfigName, NodeId, NodeValueName};
 use wattle_contracts::record::{
-    App, ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, Secret, Version,
+    App, ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, ResealedKey, SealedKey,
+    Secret, Version,
 };
 use wattle_contracts::secret::SecretError;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
@@ -42,6 +44,7 @@ use zeroize::Zeroizing;
 
 pub(crate) use self::addressed::{bound_site, unbound_members};
 pub(crate) use self::carried::CarriedKeys;
+use self::carried::{KeptKeys, KeyCheck};
 pub(crate) use self::keys::Secrets;
 pub(crate) use self::sites::fetch_site_secrets;
 use crate::apps::NodeValues;
@@ -73,6 +76,11 @@ pub(crate) fn secret_in<'r>(
         RecordBody::Secret(secret) => Some((secret, record.version)),
         _ => None,
     }
+}
+
+/// `secret` with `key` instead of its own keys.
+fn with_key(secret: &Secret, key: &SealedKey) -> Secret {
+    Secret { sealed: secret.sealed.clone(), keys: vec![key.clone()] }
 }
 
 /// The component or provider `id` with its labels for all sites, also if only an update that is under way or has failed declares it.
@@ -128,9 +136,23 @@ impl SecretService {
         &self.values
     }
 
-    /// The keys that have come across an air gap.
-    pub(crate) fn carried(&self) -> &CarriedKeys {
-        &self.carried
+    /// Saves keys that have come across an air gap.
+    pub(crate) async fn keep_carried(
+        &self,
+        keys: Vec<ResealedKey>,
+        records: &RecordSnapshot,
+    ) -> anyhow::Result<KeptKeys> {
+        let check = |one: &ResealedKey| match secret_in(records, &one.about) {
+            Some((secret, version)) if version == one.version => {
+                match self.keys.open(&one.about, &with_key(secret, &one.key)) {
+                    Ok(_) => KeyCheck::Opens,
+                    Err(SecretError::NotForUs) => KeyCheck::Unknown,
+                    Err(_) => KeyCheck::Forged,
+                }
+            }
+            _ => KeyCheck::Unknown,
+        };
+        self.carried.keep(keys, records, &check).await
     }
 
     /// Opens a secret with those keys.
@@ -247,6 +269,8 @@ impl SecretService {
         let rights = self.state.mesh_started()?.rights();
         let may = view.nodes.values().filter(|node| owner.may_run_on(&node.about.labels));
         let may = may.filter(|node| node.status != NodeStatus::Left && !rights.is_revoked(node.id));
+        // A summary can list any key, which would carry the labels of a component that requires none.
+        let may = may.filter(|node| !rights.is_hardened() || rights.is_on_roster(node.id));
         Ok(may.map(|node| node.id).collect())
     }
 

@@ -1,12 +1,13 @@
 //! This node's audit log: a hash chain of admissions, refusals, changes and runs.
 //!
 //! One thread writes; the tasks that report events never wait for it. Other nodes witness the log's head, so that
-//! truncation is detected (`witness`). The office of an offline site keeps copies of its logs instead (`copy`).
+//! truncation is detected (`witness`). The office keeps copies of the logs of other sites (`copy`).
 
 mod copy;
 mod excerpt;
 mod files;
 mod keep;
+mod member_throttle;
 mod read;
 mod segment;
 mod throttle;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
@@ -34,6 +36,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_mesh_net::WallClock;
 
 use keep::Keep;
+use member_throttle::MemberThrottle;
 use writer::Writer;
 
 /// Capacity of the write queue, in entries. Any excess is counted as lost.
@@ -45,6 +48,7 @@ pub struct Audit {
     queue: SyncSender<WriterCommand>,
     limit: u64,
     lost: Arc<AtomicU64>,
+    members: Arc<Mutex<MemberThrottle>>,
     head: watch::Receiver<Head>,
     /// The heads of other nodes' logs when this node last ran.
     witnessed: BTreeMap<NodeId, Head>,
@@ -77,17 +81,25 @@ impl Audit {
         let (queue, told) = sync_channel(QUEUE);
         let (shown, head) = watch::channel(keep.head());
         let lost = Arc::new(AtomicU64::new(0));
-        let writer = Writer::new(keep, clock, lost.clone(), shown);
+        let members = Arc::new(Mutex::new(MemberThrottle::default()));
+        let writer = Writer::new(keep, clock, lost.clone(), members.clone(), shown);
         let thread = std::thread::Builder::new()
             .name("audit".into())
             .spawn(move || writer.run(&told))
             .context("can't start the thread that writes the audit log")?;
         let (witnessed, thread) = (opened.witnessed, Mutex::new(Some(thread)));
-        Ok(Arc::new(Self { queue, limit, lost, head, witnessed, thread }))
+        Ok(Arc::new(Self { queue, limit, lost, members, head, witnessed, thread }))
     }
 
-    /// Records an event. Never blocks.
-    pub fn note(&self, event: AuditEvent) {
+    /// Records an event. Never waits for the disk.
+    pub fn note(&self, mut event: AuditEvent) {
+        // This comes before the queue, which a flood would fill at the cost of other events.
+        if let Some(member) = member_throttle::member_behind(&event)
+            && !self.members.lock().admits(Instant::now(), member, &mut event)
+        {
+            return;
+        }
+
         match self.queue.try_send(WriterCommand::Happened(event)) {
             Ok(()) => {}
             Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {
@@ -109,8 +121,8 @@ impl Audit {
         self.limit
     }
 
-    /// Watches the head of the log.
-    pub(crate) fn head(&self) -> watch::Receiver<Head> {
+    /// Watches the head of the log. Checkpoints and entries about the heads of other logs don't move it.
+    pub fn head(&self) -> watch::Receiver<Head> {
         self.head.clone()
     }
 

@@ -8,9 +8,9 @@ use wattle_contracts::record::{Hlc, Record, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, NodeCertificateError, UnixMillis};
 
 use super::selection::tag_of;
-use super::{Route, Tags};
+use super::{Route, Tags, acts_at, may_be_office};
 use crate::clock;
-use crate::rights::{BoundLabels, NotAMember, Rights, Verifier};
+use crate::rights::{NotAMember, Rights, Verifier};
 
 /// The start of 2026, before which no clock that is right has packed a bundle.
 pub const EARLIEST_TIME: UnixMillis = UnixMillis(1_767_225_600_000);
@@ -64,6 +64,17 @@ pub enum BundleRefusal {
     /// The signer belongs to another cell than the index states.
     #[error("its signer {0} does not belong to the cell {1}")]
     ForeignSigner(NodeId, CellName),
+    /// The declared office of the site is not trusted with the data of other sites.
+    #[error(
+        "{via} is not a central site, so it can't exchange the bundles of {site} in a hardened mesh; \
+         choose one that is: wattle bundle offline cell={site} --via SITE"
+    )]
+    OfficeNotCentral {
+        /// The offline site.
+        site: CellName,
+        /// Its declared office.
+        via: CellName,
+    },
     /// No record declares an exchange between the two cells.
     #[error("neither {from} nor {to} is declared as an offline site of the other")]
     Undeclared {
@@ -87,6 +98,17 @@ pub struct Review {
     pub declined: Tags,
     /// Whether it was packed after the time of this node's clock, so that its newest records are held back.
     pub is_from_future: bool,
+}
+
+impl Route {
+    /// Checks that its office may act for its site.
+    pub fn check_office(&self, rights: &Rights) -> Result<(), BundleRefusal> {
+        let via = &self.declared.via;
+        if may_be_office(via, rights) {
+            return Ok(());
+        }
+        Err(BundleRefusal::OfficeNotCentral { site: self.site.clone(), via: via.clone() })
+    }
 }
 
 impl Receiver<'_> {
@@ -136,6 +158,8 @@ impl Receiver<'_> {
         let route = Route::between(self.cell, &index.from, newest).ok_or_else(|| {
             BundleRefusal::Undeclared { from: index.from.clone(), to: index.to.clone() }
         })?;
+        route.check_office(&rights)?;
+
         // A site would hold back the declarations that the cargo belongs to. The office has its own, and can't have the
         // site's clock set without wasting the trip.
         if route.is_at_site {
@@ -159,12 +183,17 @@ impl Receiver<'_> {
     }
 
     /// Checks a signer that only its own bundle records. It chooses the date of its certificate, so an invitation that has
-    /// expired meanwhile counts only if it was made for that site.
+    /// expired meanwhile counts only if it was made for that site. It also chooses the date of its record, which in a
+    /// hardened mesh must not take the place of a known member's.
     fn check_newcomer(&self, index: &Index) -> Result<(), BundleRefusal> {
         let (signer, shown) = (index.signer(), &index.certificate);
         let invited = shown.invitation.as_ref().and_then(|by| by.body.labels.get(CellName::LABEL));
-        match self.rights.belongs(signer, shown, self.now, 0) {
-            Err(why @ NotAMember::InvitationExpired) if invited.is_none() => {
+        let now = if invited.is_some() { UnixMillis(0) } else { self.now };
+        match self.rights.belongs(signer, shown, now, 0) {
+            Err(why @ NotAMember::InvitationExpired) => Err(BundleRefusal::NotAMember(signer, why)),
+            Err(why @ (NotAMember::InvitationExposed | NotAMember::InvitationUsedUp { .. }))
+                if self.rights.is_hardened() =>
+            {
                 Err(BundleRefusal::NotAMember(signer, why))
             }
             _ => Ok(()),
@@ -181,8 +210,12 @@ impl Receiver<'_> {
         let verifier = Verifier { certificate: self.certificate, reaches_renewer: false };
         let expiry = rights.check_expiry(&effective, self.now, verifier);
         expiry.map_err(|why| BundleRefusal::Certificate(signer, Box::new(why)))?;
-        let recorded = Some(rights.bound_labels(signer)).filter(|bound| bound.site().is_some());
-        if recorded.unwrap_or_else(|| BoundLabels::new(Some(shown), None)).admits(&index.from) {
+
+        let is_of_sender = match rights.site_of(signer) {
+            Some(_) => acts_at(signer, &index.from, rights),
+            None => rights.bound_labels_by(shown).admits(&index.from),
+        };
+        if is_of_sender {
             Ok(())
         } else {
             Err(BundleRefusal::ForeignSigner(signer, index.from.clone()))

@@ -8,7 +8,7 @@ use wattle_contracts::record::{
     App, OfflineSite, Record, RecordBody, RecordKey, Upgrade, UpgradeReport,
 };
 
-use super::Tags;
+use super::{Tags, acts_at};
 use crate::desired_state::artifacts_of;
 use crate::records::leaf_of;
 use crate::rights::Rights;
@@ -209,10 +209,6 @@ pub fn recipients(
     let invited =
         rights.recorded().filter(|node| rights.bound_labels(*node).site().as_ref() == Some(cell));
     let all = listed.iter().map(|member| member.node).chain(invited).chain(known);
-    let belongs = |node: &NodeId| {
-        rights.is_recorded(*node)
-            && !rights.is_revoked(*node)
-            && rights.bound_labels(*node).admits(cell)
-    };
+    let belongs = |node: &NodeId| rights.is_on_roster(*node) && acts_at(*node, cell, rights);
     all.map(|node| rights.present(node)).filter(belongs).collect()
 }

@@ -35,25 +35,32 @@ impl DesiredState {
     ) -> impl Iterator<Item = NodeId> {
         let own = self.own_offline_site();
         let matters = move |cell: &&CellName| own.is_none_or(|own| own == *cell);
+        let bound_labels = move |node: NodeId, get: &dyn Fn(&RecordKey) -> Option<&'a Record>| {
+            let RecordBody::Membership(record) = &get(&RecordKey::Membership(node))?.body else {
+                return None;
+            };
+            let binding = get(&MemberBinding::new(node, None).key()).and_then(MemberBinding::of);
+            let certificate = Some(&record.first_certificate);
+            Some(BoundLabels::in_mesh(self.hardening(), node, certificate, binding.as_ref()))
+        };
+
         let mut listed = BTreeSet::new();
         for cell in self.offline_sites.iter().map(|(cell, _)| cell).filter(matters) {
             if let Some(RecordBody::Cell(summary)) =
                 get(&RecordKey::Cell(cell.clone())).map(|record| &record.body)
             {
+                // A site can't take the nodes of another out of a majority by listing them.
+                let may_be_there =
+                    |node: &NodeId| bound_labels(*node, &get).is_none_or(|it| it.admits(cell));
                 let entries = listing::entries(summary, UnixMillis(0));
-                listed.extend(entries.iter().map(|(member, _)| member.node));
+                listed.extend(entries.iter().map(|(member, _)| member.node).filter(may_be_there));
             }
         }
-        let invited_to = move |node| match &get(&RecordKey::Membership(node))?.body {
-            RecordBody::Membership(record) => {
-                let binding =
-                    get(&MemberBinding::new(node, None).key()).and_then(MemberBinding::of);
-                let bound = BoundLabels::new(Some(&record.first_certificate), binding.as_ref());
-                let labels = bound.labels();
-                let is_bound = labels.contains_key(CellName::LABEL);
-                self.offline_sites.site_of(labels).filter(|cell| is_bound && matters(cell))
-            }
-            _ => None,
+
+        let invited_to = move |node| {
+            let bound = bound_labels(node, &get)?;
+            let is_bound = bound.site().is_some();
+            self.offline_sites.site_of(bound.labels()).filter(|cell| is_bound && matters(cell))
         };
         members.into_iter().filter(move |node| {
             self.offline_sites.is_empty()

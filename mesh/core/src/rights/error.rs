@@ -167,6 +167,12 @@ pub enum NotAMember {
     /// Its invitation is for a site that was closed before it was known to have joined.
     #[error("the {} is for a site that is closed", Reason::Invitation)]
     SiteClosed,
+    /// Its invitation is for a site of a hardened mesh, and a revoked machine may have kept its key.
+    #[error(
+        "the {} has ended, since a machine that joined with it was revoked; use a new one",
+        Reason::Invitation
+    )]
+    InvitationExposed,
     /// Other nodes have used up its invitation.
     #[error("the {} is used up: {uses} already joined with it", Reason::Invitation)]
     InvitationUsedUp {

@@ -143,6 +143,9 @@ pub struct PackRequest {
     /// The reason why the bundle that this one answers was not taken. The receiver is shown it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_taken: Option<String>,
+    /// The index of the office's clear bundle that this one answers, in Base64. It permits `clear` without an admin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clear_index: Option<String>,
 }
 
 /// The end of packing.

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Parser};
 use serde_json::{Value, json};
 use wattle_contracts::bundle::Index;
@@ -53,7 +55,8 @@ pub(crate) struct PackOptions {
     /// The largest file. FAT32 allows less than 4 GiB.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = units::size(1, 4096..=Index::MAX_PART))]
     pub(super) part_size: u64,
-    /// Don't encrypt messages, data and logs, so that guards can read them. So can anybody who finds the stick.
+    /// Don't encrypt messages, data and logs, so that guards can read them. So can anybody who finds the stick. In a hardened mesh,
+    /// this needs an admin.
     #[arg(long)]
     pub(super) clear: bool,
 }
@@ -153,7 +156,15 @@ impl PackOptions {
             one_way_seconds: None,
             from_nothing: false,
             not_taken: None,
+            clear_index: None,
         }
+    }
+
+    /// The request for a site's answer to the newest bundle of its office. Guards that have read one will read the other.
+    pub(super) fn answer_to_office(&self, bundle: &transfer::Bundle) -> PackRequest {
+        let clear_index = bundle.index.is_clear.then(|| STANDARD.encode(&bundle.file));
+        let clear = self.clear || bundle.index.is_clear;
+        PackRequest { clear, clear_index, ..self.request(bundle.index.from.clone()) }
     }
 }
 

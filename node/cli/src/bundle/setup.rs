@@ -15,7 +15,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::trust::NodeCertificate;
-use wattle_node_api::{BundleArrival, BundlesReply, Client, PackRequest};
+use wattle_node_api::{BundleArrival, BundlesReply, Client};
 use wattle_node_bundle::{Stick, StickError};
 use wattle_node_daemon::process;
 use wattle_node_local::data_dir::{self, CERTIFICATE, DataDir};
@@ -125,8 +125,11 @@ impl Setup {
             self.say(&sync::text(&report, &sites))?;
             taken.push(report);
             if !self.no_answer && !bundle.index.is_one_way {
-                let clear = self.options.clear || (bundle.index.is_clear && is_current);
-                answers.push(PackRequest { clear, ..self.options.request(from.clone()) });
+                answers.push(if is_current {
+                    self.options.answer_to_office(&bundle)
+                } else {
+                    self.options.request(from.clone())
+                });
             }
         }
         if taken.is_empty() {

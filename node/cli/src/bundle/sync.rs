@@ -86,18 +86,14 @@ impl SyncVerb {
                 let remarks = if lacks_answer { &mut errors } else { &mut report.warnings };
                 remarks.extend(received.err().map(|error| format!("{error:#}")));
             }
+
+            if is_answered(bundle) && (is_end(&own, from) || report.arrival == BundleArrival::New) {
+                answers.push(self.answer(&client, bundle, &mut report).await?);
+            }
             if !self.node.json {
                 print(&text(&report, &sites))?;
             }
-            let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
-            let is_awaited = is_end(&own, from) || report.arrival == BundleArrival::New;
             taken.push(report);
-            // Guards that have read a bundle will read its answer too. A lost old one must not have that effect.
-            let clear = self.options.clear || (bundle.index.is_clear && is_current);
-            answers.extend(
-                (is_answered(bundle) && is_awaited)
-                    .then(|| PackRequest { clear, ..self.options.request(from.clone()) }),
-            );
         }
 
         // This comes before other waits, since the node restarts.
@@ -131,12 +127,33 @@ impl SyncVerb {
         }
         fail_with(packed.errors)
     }
+
+    /// The request for the answer to `bundle`. Only the office turns encryption off, and not with a lost old bundle.
+    async fn answer(
+        &self,
+        client: &Client,
+        bundle: &Bundle,
+        report: &mut TakeReport,
+    ) -> Result<PackRequest> {
+        let from = &bundle.index.from;
+        if bundle.index.is_clear && !matches!(report.arrival, BundleArrival::Outdated { .. }) {
+            // The bundle itself may have brought the site's declaration.
+            if is_office(&client.get("/v1/bundles").await?, from) {
+                return Ok(self.options.answer_to_office(bundle));
+            }
+            if !self.options.clear {
+                let warning = "that bundle was not encrypted, but the answer is; if guards must read it, repeat this with --clear";
+                report.warnings.push(warning.into());
+            }
+        }
+        Ok(self.options.request(from.clone()))
+    }
 }
 
 /// Whether a known member of this site's office has signed the index of `bundle`. Anybody can sign one that is refused.
 async fn is_from_office(client: &Client, own: &BundlesReply, bundle: &Bundle) -> bool {
     let from = &bundle.index.from;
-    if !own.sites.iter().any(|one| one.site == own.cell && one.via == *from) {
+    if !is_office(own, from) {
         return false;
     }
 
@@ -145,6 +162,11 @@ async fn is_from_office(client: &Client, own: &BundlesReply, bundle: &Bundle) ->
         .unwrap_or_default()
         .iter()
         .any(|node| node.id == bundle.index.signer() && node.cell == *from)
+}
+
+/// Whether `cell` is the office of the responding node's site.
+fn is_office(own: &BundlesReply, cell: &CellName) -> bool {
+    own.sites.iter().any(|one| one.site == own.cell && one.via == *cell)
 }
 
 /// Whether `cell` is an offline site, or exchanges the bundles of one.

@@ -1,4 +1,5 @@
-//! Audit logs, from a site to its office, which verifies and witnesses them.
+//! Audit logs, from a site to its office, which verifies and witnesses them. They arrive in bundles, or
+//! [by line](super::audit_line).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,23 +12,32 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use wattle_contracts::audit::{AuditEvent, Head};
 use wattle_contracts::bundle::{CargoKind, Section};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::{CellName, NodeId, SiteName};
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::audit::AuditQuota;
+use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::rights::Rights;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::audit::{Audit, AuditCopy, Excerpt, Folder};
 
+use super::audit_line::{Delivery, Receipt};
+use super::callers::refused;
 use super::cargo::{Cargo, Frames, Source, Taken, Turn, Work};
 use super::journal::{self, on_disk};
+use super::protocol::internal;
+
+/// Free space below which no log is taken by line, in bytes. The logs then wait at their sites.
+const SPARE_BYTES: u64 = 512 << 20;
 
 /// Audit logs as cargo.
 pub(crate) struct AuditCargo {
     state: Arc<NodeState>,
     audit: Arc<Audit>,
     data_dir: DataDir,
-    taking: Mutex<()>,
+    /// Locked while a copy is changed.
+    taking: Arc<Mutex<AuditQuota>>,
 }
 
 /// A part of the log of a node, or of the log that it kept under a previous key.
@@ -37,21 +47,115 @@ pub(super) struct AuditFrame {
     excerpt: Excerpt,
 }
 
-/// The copies to which one section adds.
+/// The copies to which one section or delivery adds.
 struct Arriving {
     folder: PathBuf,
     source: NodeId,
     rights: Arc<Rights>,
+    has_line: bool,
     copies: BTreeMap<NodeId, AuditCopy>,
+    /// A log in it that is not one of `source`.
+    foreign: Option<NodeId>,
 }
 
 impl AuditCargo {
     pub(crate) fn new(state: Arc<NodeState>, audit: Arc<Audit>, data_dir: DataDir) -> Self {
-        Self { state, audit, data_dir, taking: Mutex::default() }
+        Self { state, audit, data_dir, taking: Arc::default() }
     }
 
-    fn copies(&self, route: &Route) -> PathBuf {
-        DataDir::audit_copies_of(self.data_dir.root(), &route.site)
+    /// A function that signs this node's log, and lists it after those of its previous keys. It blocks.
+    pub(super) fn own_logs(
+        &self,
+    ) -> impl FnOnce() -> Result<Vec<(NodeId, PathBuf)>> + Send + use<> {
+        let audit = Arc::clone(&self.audit);
+        let data_dir = self.data_dir.clone();
+        let me = self.state.id();
+        move || {
+            audit.sync();
+            let mut logs = data_dir.former_audit_logs()?;
+            logs.push((me, DataDir::audit_of(data_dir.root())));
+            Ok(logs)
+        }
+    }
+
+    /// Adds what the node `from` of the site `cell` has sent by line.
+    pub(super) async fn receive(
+        &self,
+        from: NodeId,
+        cell: &CellName,
+        delivery: Delivery,
+    ) -> Result<Receipt, CallError> {
+        let mesh = self.state.mesh_started()?;
+        let rights = mesh.rights();
+        let is_central = if rights.is_hardened() {
+            rights.is_central(self.state.id())
+        } else {
+            !mesh.view().is_partial
+        };
+        if !is_central {
+            return Err(refused("only a central site keeps the audit logs of other nodes"));
+        }
+        if !rights.is_on_roster(from) {
+            return Err(internal("the caller is not on the roster there yet"));
+        }
+
+        let site = rights.site_of(from).unwrap_or_else(|| cell.clone());
+        let mut arriving = self.arriving(&site, from, true)?;
+        if !arriving.is_own(delivery.log) {
+            return Err(foreign_log(from, delivery.log));
+        }
+
+        // The guard moves to the blocking thread, which continues if the caller gives up.
+        let mut quota = Arc::clone(&self.taking).lock_owned().await;
+        let (excerpts, bytes) = delivery.excerpts()?;
+        if !quota.admits(self.state.now(), rights.first(from), bytes) {
+            return Err(refused(
+                "the caller has sent a day's quota of audit entries; the rest waits",
+            ));
+        }
+
+        let audit = Arc::clone(&self.audit);
+        let root = self.data_dir.root().to_path_buf();
+        let name = self.state.desired().site_titles().of(&site);
+        on_disk(move || {
+            let disk = rustix::fs::statvfs(&root)?;
+            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+            ensure!(free >= SPARE_BYTES, "its disk is nearly full");
+
+            let copy = arriving.copy(delivery.log)?;
+            let head = copy.head()?;
+            if head != delivery.after || excerpts.is_empty() {
+                return Ok(Receipt { head, is_taken: false });
+            }
+
+            excerpts.into_iter().try_for_each(|excerpt| copy.add(excerpt))?;
+            let head = copy.head()?;
+            for warning in arriving.finish(&audit, &name, |log| quota.witnesses(log))?.warnings {
+                tracing::warn!("{warning}");
+            }
+            Ok(Receipt { head, is_taken: true })
+        })
+        .await
+    }
+
+    fn arriving(
+        &self,
+        site: &CellName,
+        source: NodeId,
+        has_line: bool,
+    ) -> Result<Arriving, CallError> {
+        Ok(Arriving {
+            folder: self.copies(site),
+            source,
+            rights: self.state.mesh_started()?.rights(),
+            has_line,
+            copies: BTreeMap::new(),
+            foreign: None,
+        })
+    }
+
+    fn copies(&self, site: &CellName) -> PathBuf {
+        DataDir::audit_copies_of(self.data_dir.root(), site)
     }
 }
 
@@ -60,12 +164,16 @@ impl Cargo for AuditCargo {
         CargoKind::AUDIT
     }
 
+    fn senders(&self) -> Senders {
+        Senders::Site
+    }
+
     fn is_divisible(&self, _: &str) -> bool {
         true
     }
 
     fn holdings<'a>(&'a self, route: &'a Route) -> Work<'a, Vec<(String, Vec<u8>)>> {
-        let folder = self.copies(route);
+        let folder = self.copies(&route.site);
         Box::pin(on_disk(move || {
             let head = |node| AuditCopy::open(&folder, node)?.head();
             let nodes = AuditCopy::nodes_in(&folder)?.into_iter();
@@ -78,16 +186,12 @@ impl Cargo for AuditCargo {
     }
 
     fn pack<'a>(&'a self, turn: &'a Turn, _: &'a str) -> Work<'a, Frames> {
-        let (audit, data_dir, me) =
-            (Arc::clone(&self.audit), self.data_dir.clone(), self.state.id());
+        let logs = self.own_logs();
         let since = journal::window_start(turn);
         let held = if since.is_some() { Vec::new() } else { turn.known.theirs.clone() };
         Box::pin(on_disk(move || {
-            audit.sync();
-            let mut logs = data_dir.former_audit_logs()?;
-            logs.push((me, DataDir::audit_of(data_dir.root())));
             let mut all = Vec::new();
-            for (node, path) in logs {
+            for (node, path) in logs()? {
                 let heads = journal::positions::<Head>(&held, node);
                 let excerpts = Folder::new(path).excerpts(heads, since.unwrap_or(0))?;
                 all.push(excerpts.map(move |excerpt| {
@@ -109,32 +213,16 @@ impl Cargo for AuditCargo {
         Box::pin(async move {
             journal::check_is_office(turn)?;
             let _taking = self.taking.lock().await;
-            let (folder, rights) = (self.copies(&turn.route), self.state.mesh_started()?.rights());
-            let arriving =
-                Arriving { folder, source: section.node, rights, copies: BTreeMap::new() };
+            let has_line = !turn.route.declared.line.is_never();
+            let arriving = self.arriving(&turn.route.site, section.node, has_line)?;
             let arrived = journal::add_frames(arriving, frames, Arriving::add).await?;
+
+            let refusal = arrived.foreign.map(|log| foreign_log(section.node, log));
             let audit = Arc::clone(&self.audit);
             let site = self.state.desired().site_titles().of(&turn.route.site);
-            on_disk(move || {
-                let mut taken = Taken::default();
-                for (node, mut copy) in arrived.copies {
-                    let (head, arrival) = (copy.head()?, copy.finish(audit.limit())?);
-                    let log = format!("the audit log of {} in {site}", node.short());
-                    for why in arrival.failures {
-                        tracing::error!(%node, why, "a node's audit log was truncated or rewritten");
-                        taken.warnings.push(format!("{log} WAS CHANGED, or its node was restored: {why}"));
-                        audit.note(AuditEvent::WitnessFailed { node, why });
-                    }
-                    taken.warnings.extend(arrival.warnings.iter().map(|what| format!("{log}: {what}")));
-                    taken.items += arrival.entries;
-                    if let Some(Head { number, hash }) = head.filter(|_| arrival.entries > 0) {
-                        audit.note(AuditEvent::Witnessed { node, number, hash });
-                    }
-                }
-                audit.sync();
-                Ok(taken)
-            })
-            .await
+            let finish = move || arrived.finish(&audit, &site, |_| true).inspect(|_| audit.sync());
+            let taken = on_disk(finish).await?;
+            refusal.map_or(Ok(taken), Err)
         })
     }
 }
@@ -142,11 +230,56 @@ impl Cargo for AuditCargo {
 impl Arriving {
     fn add(&mut self, frame: &[u8]) -> Result<()> {
         let AuditFrame { node, excerpt } = wire::decode(frame)?;
-        let is_own = self.rights.present(node) == self.rights.present(self.source);
-        ensure!(is_own, "{} has sent the log of another node, {node}", self.source);
-        match self.copies.entry(node) {
-            Entry::Occupied(copy) => copy.into_mut().add(excerpt),
-            Entry::Vacant(place) => place.insert(AuditCopy::open(&self.folder, node)?).add(excerpt),
+        if !self.is_own(node) {
+            self.foreign = Some(node);
+            return Ok(());
         }
+        self.copy(node)?.add(excerpt)
     }
+
+    fn is_own(&self, log: NodeId) -> bool {
+        self.rights.present(log) == self.rights.present(self.source)
+    }
+
+    fn copy(&mut self, log: NodeId) -> Result<&mut AuditCopy> {
+        Ok(match self.copies.entry(log) {
+            Entry::Occupied(copy) => copy.into_mut(),
+            Entry::Vacant(place) => {
+                place.insert(AuditCopy::open(&self.folder, log)?.with_line(self.has_line))
+            }
+        })
+    }
+
+    /// Saves the copies. Records their failures in this node's log, and the new heads of those that it `witnesses`.
+    fn finish(
+        self,
+        audit: &Audit,
+        site: &SiteName,
+        mut witnesses: impl FnMut(NodeId) -> bool,
+    ) -> Result<Taken> {
+        let mut taken = Taken::default();
+        for (node, mut copy) in self.copies {
+            let head = copy.head()?;
+            let arrival = copy.finish(audit.limit())?;
+
+            let log = format!("the audit log of {} in {site}", node.short());
+            for why in arrival.failures {
+                tracing::error!(%node, why, "a node's audit log was truncated or rewritten");
+                taken.warnings.push(format!("{log} WAS CHANGED, or its node was restored: {why}"));
+                audit.note(AuditEvent::WitnessFailed { node, why });
+            }
+            taken.warnings.extend(arrival.warnings.iter().map(|what| format!("{log}: {what}")));
+            taken.items += arrival.entries;
+
+            let head = head.filter(|_| arrival.entries > 0 && witnesses(node));
+            if let Some(Head { number, hash }) = head {
+                audit.note(AuditEvent::Witnessed { node, number, hash });
+            }
+        }
+        Ok(taken)
+    }
+}
+
+fn foreign_log(source: NodeId, log: NodeId) -> CallError {
+    refused(format!("{source} has sent the log of another node, {log}"))
 }

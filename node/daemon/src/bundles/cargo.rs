@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::NodeId;
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::bundles::{Route, Senders};
 
 /// The future of a method of [`Cargo`].
 pub(crate) type Work<'a, T> = BoxFuture<'a, Result<T, CallError>>;
@@ -73,6 +73,9 @@ pub(crate) struct Taken {
 pub(crate) trait Cargo: Send + Sync {
     fn kind(&self) -> CargoKind;
 
+    /// The nodes that may supply it. A section from another node does not reach [`Self::take`].
+    fn senders(&self) -> Senders;
+
     /// Whether the first frames of the section `name` are useful without the others, so that a size limit may cut it.
     fn is_divisible(&self, name: &str) -> bool;
 
@@ -98,7 +101,7 @@ pub(crate) trait Cargo: Send + Sync {
     }
 
     /// Stores the frames durably. Runs on the destination, after the bundle's records, and again after a crash or for a
-    /// repeated bundle, which must change nothing.
+    /// repeated bundle, which must change nothing. An error of the kind `NotAllowed` goes to the audit log.
     fn take<'a>(&'a self, turn: &'a Turn, section: &'a Section, frames: Frames) -> Work<'a, Taken>;
 
     /// Acts on a new inventory of the other end. Runs on each reachable node among the sources.

@@ -13,8 +13,8 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{RecordKey, SealedKey};
 use wattle_contracts::secret::{self, SecretError};
-use wattle_mesh_core::bundles::{Exchange, Route, Tags, open_invitations, recipients};
-use wattle_mesh_net::{NodeStatus, RecordSnapshot, WallClock};
+use wattle_mesh_core::bundles::{Exchange, Route, Tags, acts_at, open_invitations, recipients};
+use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, WallClock};
 use wattle_node_bundle::BundleKey;
 
 use super::cargo::{Frames, Known, Turn};
@@ -22,7 +22,7 @@ use super::protocol::{Request, internal, no_frames, respond};
 use super::{BundleError, Bundles};
 
 /// Maximum wait for the declaration of a site, which a neighbour may just have taken from a bundle.
-const DECLARATION_WAIT: Duration = Duration::from_secs(10);
+pub(super) const DECLARATION_WAIT: Duration = Duration::from_secs(10);
 
 /// One node's share of an inventory.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -46,6 +46,9 @@ impl Bundles {
     fn neighbours(&self) -> Vec<(NodeId, bool)> {
         let (Ok(view), Ok(cell)) = (self.state.view(), self.own_cell()) else { return Vec::new() };
         let near = view.others().filter(|node| node.cell == cell && !self.state.is_gone(node.id));
+        let rights = self.state.mesh().map(Mesh::rights);
+        let near =
+            near.filter(|node| rights.as_ref().is_some_and(|it| acts_at(node.id, &cell, it)));
         near.map(|node| (node.id, node.is_reachable() && node.status != NodeStatus::Left)).collect()
     }
 
@@ -208,7 +211,7 @@ impl Bundles {
         Ok(opened.ok_or(SecretError::NotForUs)?.into())
     }
 
-    /// Answers a request of the node `from`. Only the nodes at this side's end of an exchange may ask for its data.
+    /// Answers a request of the node `from`.
     pub(super) fn answer(
         self: &Arc<Self>,
         from: NodeId,
@@ -216,6 +219,8 @@ impl Bundles {
         frames: Frames,
     ) -> BoxFuture<'_, Result<Frames, CallError>> {
         Box::pin(async move {
+            self.check_caller(from, &request).await?;
+
             let cargo = |kind| {
                 self.cargo_of(kind)
                     .ok_or_else(|| internal("its release does not know this kind of cargo"))
@@ -229,13 +234,11 @@ impl Bundles {
                     )
                 }
                 Request::Exchange(peer, revision) => {
-                    self.check_neighbour(from)?;
                     let is_newer = self.exchanges.last(&peer).0 > revision;
                     let load = spawn_blocking(move || is_newer.then(|| this.exchanges.load(&peer)));
                     respond(&load.await.map_err(internal)?)
                 }
                 Request::Save(peer, exchange) => {
-                    self.check_neighbour(from)?;
                     self.admit(from, &peer).await?;
                     let save = spawn_blocking(move || this.exchanges.save(&peer, &exchange));
                     respond(&save.await.map_err(internal)??)
@@ -247,7 +250,6 @@ impl Bundles {
                     respond(&self.inbox_checks(&self.admit(from, &peer).await?, &theirs).await?)
                 }
                 Request::Key(peer, sealed) => {
-                    self.check_neighbour(from)?;
                     let (key, context) = (self.open_key(&peer, &sealed)?, self.key_context(&peer)?);
                     respond(
                         &secret::seal_bundle_key(&context, key.as_bytes(), from)
@@ -266,6 +268,9 @@ impl Bundles {
                     let turn = Turn { route: self.admit(from, &peer).await?, known };
                     respond(&cargo(kind)?.confirm(&turn).await?)
                 }
+                Request::AuditLog(delivery) => {
+                    respond(&self.audit_cargo.receive(from, &self.cell_of(from)?, delivery).await?)
+                }
             }
         })
     }
@@ -277,38 +282,6 @@ impl Bundles {
             holdings.extend(cargo.holdings(route).await?.into_iter().map(holding));
         }
         Ok(NodeHoldings { files: self.files.held(), holdings })
-    }
-
-    fn cell_of(&self, node: NodeId) -> Result<CellName, CallError> {
-        let cell = self.state.view()?.node(node).map(|node| node.cell.clone());
-        cell.ok_or_else(|| {
-            CallError::new(ErrorKind::NotAllowed, "the caller is not known there yet")
-        })
-    }
-
-    fn check_neighbour(&self, from: NodeId) -> Result<(), CallError> {
-        if self.cell_of(from)? == self.own_cell()? {
-            return Ok(());
-        }
-        Err(CallError::new(ErrorKind::NotAllowed, "the caller belongs to another site"))
-    }
-
-    /// The route between the cell of `from` and `peer`, if this node is on the same side of it.
-    async fn admit(&self, from: NodeId, peer: &CellName) -> Result<Route, CallError> {
-        let (near, own) = (self.cell_of(from)?, self.own_cell()?);
-        let mut records = self.state.mesh_started()?.watch_records();
-        let mut route = None;
-        let declared = records.wait_for(|records| {
-            route = Route::between(&near, peer, |key| records.get(key));
-            route.is_some()
-        });
-        let _ = timeout(DECLARATION_WAIT, declared).await.is_ok();
-        route.filter(|route| route.is_at_site == (route.site == own)).ok_or_else(|| {
-            let why = format!(
-                "by its records, the site {near} does not exchange bundles with {peer} for it"
-            );
-            CallError::new(ErrorKind::NotAllowed, why)
-        })
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::merge::{Admission, Difference, Stage, Vector};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::stores::Refusal;
@@ -163,6 +163,10 @@ impl EachSideCargo {
 impl Cargo for EachSideCargo {
     fn kind(&self) -> CargoKind {
         CargoKind::EACH_SIDE
+    }
+
+    fn senders(&self) -> Senders {
+        Senders::EitherEnd
     }
 
     fn is_divisible(&self, _: &str) -> bool {

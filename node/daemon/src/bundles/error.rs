@@ -55,6 +55,10 @@ pub(crate) enum BundleError {
          (wattle bundle pack), so that the next one is encrypted for this node too"
     )]
     NotSealedToUs(String),
+    #[error(
+        "in a hardened mesh, only an admin may turn encryption off: leave out --clear, or add --operator-key FILE"
+    )]
+    ClearNeedsAdmin,
     #[error("the command has stopped reading or sending the bundle")]
     ClientGone,
     #[error("can't use this node's folder for bundles: {0}")]

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{AppName, NodeId};
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_net::WallClock;
 use wattle_node_api::LogLine;
 use wattle_node_base::state::NodeState;
@@ -123,6 +123,10 @@ impl Spooler {
 impl Cargo for LogCargo {
     fn kind(&self) -> CargoKind {
         CargoKind::LOGS
+    }
+
+    fn senders(&self) -> Senders {
+        Senders::Site
     }
 
     fn is_divisible(&self, _: &str) -> bool {

@@ -10,7 +10,7 @@ use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::backlog::{END_DELAY, count, has_same_gaps};
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::outbox::{GroupStatus, IntakeProblem};
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
 use wattle_node_base::state::NodeState;
@@ -76,6 +76,10 @@ fn failed(error: CarryError) -> CallError {
 impl Cargo for MessageCargo {
     fn kind(&self) -> CargoKind {
         CargoKind::MESSAGES
+    }
+
+    fn senders(&self) -> Senders {
+        Senders::EitherSide
     }
 
     fn is_divisible(&self, _: &str) -> bool {

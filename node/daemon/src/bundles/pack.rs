@@ -21,7 +21,7 @@ use wattle_node_local::timestamp::rfc3339;
 use super::cargo::{Cargo, Source, Turn};
 use super::files::FileError;
 use super::protocol::{Request, internal, no_frames};
-use super::{BundleError, Bundles};
+use super::{BundleError, Bundles, clear};
 
 /// Maximum wait for the next frame of a source, and for the command to accept one.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -48,10 +48,11 @@ struct Packer<'a> {
 }
 
 impl Bundles {
-    /// Packs a bundle, and sends its parts and its index to `out`.
+    /// Packs a bundle, and sends its parts and its index to `out`. `is_by_admin` tells whether an admin's key has asked.
     pub(crate) fn pack(
         self: &Arc<Self>,
         request: &PackRequest,
+        is_by_admin: bool,
         out: &Sender<PackEvent>,
     ) -> Result<PackReport, BundleError> {
         let _busy = self.begin_work()?;
@@ -69,6 +70,21 @@ impl Bundles {
         let (route, to) = (self.route_to(&request.to)?, request.to.clone());
         self.wait(self.until_introduced(route.near()))??;
         let mut exchange = self.wait(self.newest_exchange(&to))?;
+        if request.clear {
+            let is_permitted = is_by_admin || clear::is_asked_for(request, &route, &exchange);
+            if mesh.rights().is_hardened() && !is_permitted {
+                let refusal = BundleError::ClearNeedsAdmin;
+                self.audit.note(AuditEvent::CallDenied {
+                    caller: "operator".into(),
+                    from: None,
+                    target: "wattle/bundles".into(),
+                    why: refusal.to_string(),
+                });
+                return Err(refusal);
+            }
+            troubles.push(clear::WARNING.into());
+        }
+
         let packed = exchange.date(&route, now).ok_or(BundleError::ClockUnset(now))?;
         if request.from_nothing {
             exchange.forget_inventory();

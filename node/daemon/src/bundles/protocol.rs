@@ -22,6 +22,7 @@ use wattle_node_base::rpc::Protocol;
 use wattle_node_bundle::{Deframer, length_prefix};
 
 use super::Bundles;
+use super::audit_line::Delivery;
 use super::cargo::{Frame, Frames, Known};
 
 /// Maximum size of a frame between nodes, in bytes. The state of an exchange is the largest.
@@ -53,6 +54,8 @@ pub(super) enum Request {
     Confirm(CellName, Known, CargoKind),
     /// The questions of its logs, and its answers to those among these holdings.
     InboxChecks(CellName, Vec<Holding>),
+    /// Add to its copy of the caller's audit log.
+    AuditLog(Delivery),
 }
 
 impl Bundles {

@@ -12,11 +12,12 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::id::{CellName, Digest, Labels, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, ResealedKey, Secret, Version};
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::{Route, open_invitations};
+use wattle_mesh_core::bundles::{Route, Senders, open_invitations};
 use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, WallClock};
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 
+use super::callers::refused;
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
 use super::protocol::internal;
 use crate::secrets::{SecretService, bound_site, reader};
@@ -69,6 +70,7 @@ impl SecretCargo {
     fn choose_sources(&self, turn: &Turn) -> Result<Vec<Source>, CallError> {
         let mesh = self.state.mesh_started()?;
         let (records, view, carried) = (mesh.records(), mesh.view(), held_tags(&turn.known.ours));
+        let rights = mesh.rights();
         let mut sources = Vec::new();
         for (recipient, known) in recipients(mesh, turn) {
             let mut chosen = BTreeSet::new();
@@ -77,14 +79,15 @@ impl SecretCargo {
                 let holders = one.secret.keys.iter().map(|key| mesh.present(key.node));
                 let holders = holders.chain(carriers.map(|(node, _)| *node));
                 let holders = holders.filter(|node| !self.state.is_gone(*node));
-                // An unreachable holder is chosen last, and then reported.
+                // An unreachable holder is chosen last, and then reported. A shop could withhold the key, so it comes after the office.
                 let best = holders
                     .filter_map(|node| view.node(node))
                     .filter(|node| node.cell == *turn.route.near() || node.is_reachable())
                     // During a port call, the other side can be reached too, but packs nothing for this one.
                     .filter(|node| (node.cell == turn.route.site) == turn.route.is_at_site)
                     .max_by_key(|node| {
-                        (node.is_self, node.is_reachable(), chosen.contains(&node.id))
+                        let is_central = rights.is_central(node.id);
+                        (node.is_self, node.is_reachable(), is_central, chosen.contains(&node.id))
                     });
                 chosen.extend(best.map(|node| node.id));
             }
@@ -118,6 +121,10 @@ impl Cargo for SecretCargo {
         CargoKind::SECRETS
     }
 
+    fn senders(&self) -> Senders {
+        Senders::EitherSide
+    }
+
     fn is_divisible(&self, _: &str) -> bool {
         true
     }
@@ -148,9 +155,10 @@ impl Cargo for SecretCargo {
     }
 
     /// The node with the stick keeps the keys of an invitation and of a node that is away, which then asks for them.
-    fn destination<'a>(&'a self, _: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {
+    fn destination<'a>(&'a self, turn: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {
         let view = self.state.view().unwrap_or_default();
         let recipient = section.name.parse().ok().and_then(|node| view.node(node));
+        let recipient = recipient.filter(|node| node.cell == *turn.route.near());
         let recipient =
             recipient.filter(|node| node.is_reachable() && node.status == NodeStatus::Alive);
         Box::pin(future::ok(recipient.map(|node| node.id)))
@@ -162,8 +170,14 @@ impl Cargo for SecretCargo {
             while let Some(frame) = frames.try_next().await? {
                 let keys = wire::decode(&frame.bytes).map_err(internal)?;
                 let records = self.state.mesh_started()?.records();
-                let kept = self.secrets.carried().keep(keys, &records).await;
-                taken.items += kept.map_err(|error| internal(format!("{error:#}")))?;
+                let kept = self.secrets.keep_carried(keys, &records).await;
+                let kept = kept.map_err(|error| internal(format!("{error:#}")))?;
+                if let Some(about) = kept.forged {
+                    return Err(refused(format!(
+                        "its key for `{about}` does not open that secret"
+                    )));
+                }
+                taken.items += kept.added;
             }
             Ok(taken)
         })
@@ -204,7 +218,9 @@ fn recipients(mesh: &Mesh, turn: &Turn) -> BTreeMap<NodeId, Recipient> {
         rights.bound_labels(node).apply(&mut labels, route.peer());
         Some((node, Recipient { labels, bound_site: bound_site(&roster, node) }))
     };
-    let members = turn.known.recipients.iter().copied().filter(|node| !rights.is_revoked(*node));
+    // The list comes from the node with the stick.
+    let is_there = |node: &NodeId| !rights.is_expelled(*node) && rights.is_at(*node, route.peer());
+    let members = turn.known.recipients.iter().copied().filter(is_there);
     let mut all: BTreeMap<NodeId, Recipient> = members.filter_map(describe).collect();
     if !route.is_at_site {
         let open =

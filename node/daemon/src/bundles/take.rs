@@ -9,14 +9,17 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::bundle::{CargoKind, Inventory, RecordBatch, Section};
-use wattle_contracts::call::CallError;
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, PublisherKey};
 use wattle_contracts::record::{Record, RecordKey, Revoked, Version};
-use wattle_mesh_core::bundles::{Arrival, BundleRefusal, Exchange, Receiver, Review, Trip};
+use wattle_mesh_core::bundles::{
+    Arrival, BundleRefusal, Exchange, Receiver, Review, Trip, drop_foreign_claims,
+};
 use wattle_mesh_net::{RecordSnapshot, WallClock};
 use wattle_node_api::{BundleArrival, CargoCount, CheckReply, TakeReport};
 use wattle_node_bundle::BundleKey;
 
+use super::callers::refused;
 use super::cargo::{Cargo, Frame, Taken, Turn};
 use super::files::{FileError, Patch};
 use super::protocol::{Request, internal, no_frames};
@@ -144,6 +147,12 @@ impl Bundles {
         }
     }
 
+    /// Records that a part of a bundle was refused, though the rest is taken.
+    fn note_refused_part(&self, staged: &Staged, why: &str) {
+        let why = format!("a part of the bundle that {} has signed: {why}", staged.index.signer());
+        self.audit.note(AuditEvent::BundleRefused { index: staged.digest, why });
+    }
+
     fn as_receiver<T>(
         &self,
         staged: &Staged,
@@ -173,7 +182,7 @@ impl Bundles {
         staged: Staged,
         accepted: Accepted,
     ) -> Result<TakeReport, BundleError> {
-        let Accepted { inventory, records, review, mut exchange, key, .. } = accepted;
+        let Accepted { mut inventory, records, review, mut exchange, key, .. } = accepted;
         let (index, route, mut tally) = (&staged.index, &review.route, Tally::default());
         let publishers = self.files.publishers(&records, &review.rights);
         for section in index.sections_of(CargoKind::FILE) {
@@ -184,6 +193,11 @@ impl Bundles {
         }
         self.state.wake_scheduler();
 
+        if let Some(node) = drop_foreign_claims(&mut inventory, route, &review.rights) {
+            let why = format!("its inventory speaks for {node}, which belongs to another site");
+            self.note_refused_part(&staged, &why);
+            tally.warnings.push(why);
+        }
         exchange.take_inventory(index, inventory, review.declined.clone());
         let one_way = index.is_one_way.then_some(Duration::ZERO);
         // The records may give messages to another group, which must get none that the inventory shows as handled or parked.
@@ -222,21 +236,25 @@ impl Bundles {
         for cargo in &self.cargo {
             let turn = self.turn(route, &exchange, cargo.kind(), one_way);
             for section in index.sections_of(cargo.kind()) {
-                match self.wait(self.take_section(
-                    &**cargo,
-                    &turn,
-                    &staged,
-                    section,
-                    key.clone(),
-                ))? {
+                let outcome = if cargo.senders().include(section.node, route, &review.rights) {
+                    self.wait(self.take_section(&**cargo, &turn, &staged, section, key.clone()))?
+                } else {
+                    let site = self.site_name(&index.from);
+                    Err(refused(format!("{site} may not send that for {}", section.node)))
+                };
+                match outcome {
                     Ok(taken) => {
                         tally.count(section.kind, taken.items);
                         tally.failures.extend(taken.failures);
                         tally.warnings.extend(taken.warnings);
                     }
-                    Err(why) => tally
-                        .failures
-                        .push(format!("{} {}: {}", section.kind, section.name, why.message)),
+                    Err(error) => {
+                        let why = format!("{} {}: {}", section.kind, section.name, error.message);
+                        if error.kind == ErrorKind::NotAllowed {
+                            self.note_refused_part(&staged, &why);
+                        }
+                        tally.failures.push(why);
+                    }
                 }
             }
             self.wait(self.confirm(&**cargo, &turn))?;

@@ -3,6 +3,7 @@
 use wattle_contracts::id::{CellName, ComponentId};
 use wattle_contracts::record::{App, OfflineSite, RecordBody, ReplicationMode, SiteLine};
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
+use wattle_mesh_core::bundles::may_be_office;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::roster::quoted;
@@ -29,6 +30,13 @@ impl Deployer {
         let via = titles.of(&site.via);
         let word = quoted(&name);
         let view = mesh.view();
+
+        if !may_be_office(&site.via, &mesh.rights()) {
+            return Err(ChangeError::Invalid(format!(
+                "{via} is not a central site, so it can't exchange the bundles of {name} in a hardened \
+                 mesh; choose one that is: wattle bundle offline {word} --via SITE"
+            )));
+        }
 
         // The declaration of an offline site makes its office a hub; that of an online one does not.
         let is_own_leaf = site.via == self.state.cell() && !self.state.holds_all_sites();

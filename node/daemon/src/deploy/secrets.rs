@@ -14,8 +14,8 @@ impl Deployer {
     pub(crate) fn secret_nodes(&self, component: &ComponentId) -> Result<Vec<NodeId>, ChangeError> {
         let desired = self.refresher.fresh_desired_state();
         let Ok(owner) = owner(&desired, component) else {
-            // Its labels are unknown. This node hands the secret over to the nodes that turn out to carry them.
-            return Ok(vec![self.state.id()]);
+            // Its labels are unknown. A custodian hands the secret over to the nodes that turn out to carry them.
+            return Ok(self.secrets.central_custodians().unwrap_or_else(|| vec![self.state.id()]));
         };
         let nodes = self.secrets.may_have(&desired, component);
         let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;

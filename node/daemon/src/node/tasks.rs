@@ -90,6 +90,7 @@ impl Node {
         let (secrets, refresher) = (self.secrets.clone(), self.refresher.clone());
         tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
         tasks.spawn(self.log_cargo.clone().spool(stop.clone()));
+        tasks.spawn(self.bundles.clone().deliver_audit_log(mesh.clone(), stop.clone()));
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(end_holds(self.stores.clone(), stop.clone()));
         tasks.spawn(rebuild_sites(self.stores.clone(), stop.clone()));

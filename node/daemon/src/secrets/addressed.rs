@@ -12,11 +12,11 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::id::{CellName, ComponentId, ConfigName, NodeId};
 use wattle_contracts::record::{ConfigKey, OfflineSite, RecordKey, Secret};
 use wattle_mesh_core::bundles::recipients;
+use wattle_mesh_core::custodians::CUSTODIANS;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::roster::{Roster, RosterMember};
 use wattle_mesh_net::{Mesh, RecordSnapshot};
 
-use super::sites::CUSTODIANS;
 use super::{SecretService, owner, reader, secret_in};
 
 /// Time for which a read waits for the records of a site. With contact, they take a round or two.
@@ -68,11 +68,16 @@ impl SecretService {
         let is_declared = owner(desired, component).is_ok();
         let reader = is_declared.then(|| reader(desired, component)).transpose()?;
 
-        let mut nodes = vec![self.state.id()];
-        nodes.extend(self.custodians(mesh, &roster, reader.as_ref(), site));
+        let mut nodes = self.central_custodians().unwrap_or_else(|| {
+            let others = self.custodians(mesh, &roster, reader.as_ref(), site);
+            [self.state.id()].into_iter().chain(others).collect()
+        });
+        let rights = mesh.rights();
         let readers = roster.members().filter(|(node, member)| {
             bound_site(&roster, *node).as_ref() == Some(site)
-                && reader.as_ref().is_some_and(|reader| reader.may_run_on(&member.labels()))
+                && reader.as_ref().is_some_and(|reader| {
+                    reader.may_run_on(&rights.labels_of(*node, &member.labels()))
+                })
         });
         nodes.extend(readers.map(|(node, _)| node));
 

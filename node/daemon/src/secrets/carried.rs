@@ -1,13 +1,14 @@
 //! The keys of secrets that have come across an air gap. They are kept on disk, still sealed, since nobody can be asked
 //! for them again before the next bundle.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
-use wattle_contracts::record::{ConfigKey, RecordKey, ResealedKey, Secret, Version};
+use wattle_contracts::record::{ConfigKey, RecordKey, ResealedKey, SealedKey, Secret, Version};
 use wattle_mesh_net::RecordSnapshot;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 
@@ -21,6 +22,24 @@ pub(crate) struct CarriedKeys {
     folder: PathBuf,
     keys: watch::Sender<Arc<Vec<ResealedKey>>>,
     writing: Mutex<()>,
+}
+
+/// The result of trying a key on its secret.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum KeyCheck {
+    Opens,
+    /// It is for another node, or its record has not arrived.
+    Unknown,
+    Forged,
+}
+
+/// The result of saving keys.
+#[derive(Default)]
+pub(crate) struct KeptKeys {
+    /// The number of new keys.
+    pub(crate) added: u64,
+    /// A secret for which a forged key was refused.
+    pub(crate) forged: Option<ConfigKey>,
 }
 
 impl CarriedKeys {
@@ -46,36 +65,41 @@ impl CarriedKeys {
         self.keys.subscribe()
     }
 
-    /// Saves keys, drops those of superseded secrets, and returns the number of new ones. A key may precede its record.
-    pub(crate) async fn keep(
+    /// Saves keys, and drops those of superseded secrets. A key may precede its record, but one that is known to open its
+    /// secret never gives way to one that is not.
+    pub(super) async fn keep(
         &self,
         new: Vec<ResealedKey>,
         records: &RecordSnapshot,
-    ) -> Result<u64> {
+        check: &(dyn Fn(&ResealedKey) -> KeyCheck + Sync),
+    ) -> Result<KeptKeys> {
         let _writing = self.writing.lock().await;
         let is_current = |one: &ResealedKey| {
             let record = records.get(&RecordKey::Secret(one.about.clone()));
             record.is_none_or(|record| record.version <= one.version)
         };
-        let mut keys = Vec::clone(&self.keys.borrow());
-        keys.retain(is_current);
-        let mut added = 0;
+        let place = |one: &ResealedKey| (one.about.clone(), one.version, one.key.node);
+        let known = Vec::clone(&self.keys.borrow());
+        let mut keys: BTreeMap<_, _> =
+            known.into_iter().filter(is_current).map(|one| (place(&one), one)).collect();
+
+        let mut kept = KeptKeys::default();
         for key in new.into_iter().filter(is_current) {
-            let is_same = |one: &&mut ResealedKey| {
-                one.version == key.version && one.key.node == key.key.node && one.about == key.about
-            };
-            match keys.iter_mut().find(is_same) {
-                Some(known) => *known = key,
-                None => {
-                    ensure!(
-                        keys.len() < MAX_KEYS,
-                        "a node keeps at most {MAX_KEYS} keys of secrets"
-                    );
-                    keys.push(key);
-                    added += 1;
-                }
+            if key.key.sealed.len() != SealedKey::BYTES || check(&key) == KeyCheck::Forged {
+                kept.forged = Some(key.about);
+            } else {
+                kept.added += u64::from(keys.insert(place(&key), key).is_none());
             }
         }
+
+        let mut keys: Vec<ResealedKey> = keys.into_values().collect();
+        let mut all_fit = true;
+        if keys.len() > MAX_KEYS {
+            keys.sort_by_cached_key(check);
+            all_fit = keys.get(MAX_KEYS).is_none_or(|next| check(next) != KeyCheck::Opens);
+            keys.truncate(MAX_KEYS);
+        }
+
         let (folder, bytes) = (self.folder.clone(), serde_json::to_vec(&keys)?);
         spawn_blocking(move || {
             make_private_folder(&folder)?;
@@ -83,6 +107,7 @@ impl CarriedKeys {
         })
         .await??;
         self.keys.send_replace(Arc::new(keys));
-        Ok(added)
+        ensure!(all_fit, "a node keeps at most {MAX_KEYS} keys of secrets");
+        Ok(kept)
     }
 }

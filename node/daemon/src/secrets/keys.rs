@@ -57,15 +57,21 @@ impl Secrets {
         self.with_own(|key| secret::seal_on(about, secret, key, &[node]))
     }
 
-    /// The result of `attempt` with the first of this node's keys to which the secret is sealed.
+    /// The result of `attempt` with the first of this node's keys that opens the secret. A forged entry for one key
+    /// must not hide the genuine one for another.
     fn with_own<T>(
         &self,
         attempt: impl Fn(&SigningKey) -> Result<T, SecretError>,
     ) -> Result<T, SecretError> {
-        let mut attempts = self.keys.iter().map(|key| attempt(key));
-        let is_for_us =
-            |outcome: &Result<T, SecretError>| !matches!(outcome, Err(SecretError::NotForUs));
-        attempts.find(is_for_us).unwrap_or(Err(SecretError::NotForUs))
+        let mut failure = SecretError::NotForUs;
+        for key in &self.keys {
+            match attempt(key) {
+                Ok(result) => return Ok(result),
+                Err(SecretError::NotForUs) => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
     }
 }
 

@@ -18,7 +18,7 @@ use wattle_mesh_net::Reply;
 use wattle_node_base::rpc::{self, Protocol};
 use zeroize::Zeroizing;
 
-use super::{SecretService, bound_site, secret_in, sites};
+use super::{SecretService, bound_site, secret_in, sites, with_key};
 
 /// Timeout of a re-seal request to one node.
 const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,8 +81,9 @@ impl SecretService {
             return Ok(opened);
         }
         let mesh = self.state.mesh_started().map_err(|error| error.message)?;
-        if let Some(recorded) = sites::recorded(mesh, about, secret, version) {
-            let opened = open(&recorded)?;
+        if let Some(recorded) = sites::recorded(mesh, about, secret, version)
+            && let Ok(opened) = open(&recorded)
+        {
             self.keys.keep(about.clone(), version, recorded);
             return Ok(opened);
         }
@@ -96,19 +97,30 @@ impl SecretService {
         if is_offline {
             holders.shuffle(&mut SmallRng::from_os_rng());
         }
-        holders.sort_by_key(|node| (!secret.is_for(node.id), node.from_summary, !node.connected));
+        // Other shops come last, so that a stolen one can't use up the attempts.
+        let rights = mesh.rights();
+        holders.sort_by_key(|node| {
+            let is_other_shop = node.from_summary && !rights.is_central(node.id);
+            (!secret.is_for(node.id), node.from_summary, is_other_shop, !node.connected)
+        });
         let holders: Vec<NodeId> = holders.into_iter().map(|node| node.id).collect();
         let mut why =
             "it is not sealed to this node, and no node that could re-seal it is reachable"
                 .to_string();
         for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
             let asked = self.ask_for(holder, about, version).await.map_err(|error| error.message);
-            let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
+            let opened = asked.and_then(|resealed| {
+                // Only a key that opens the secret is kept, whatever else the response has.
+                let each =
+                    resealed.keys.iter().take(Secret::MAX_NODES).map(|key| with_key(secret, key));
+                let mut opening = each.filter_map(|one| Some((open(&one).ok()?, one)));
+                opening.next().ok_or_else(|| "its response does not open the secret".to_string())
+            });
             match opened {
                 Ok((opened, resealed)) if is_offline => {
                     let carry = |key| ResealedKey { about: about.clone(), version, key };
                     let keys = resealed.keys.into_iter().map(carry).collect();
-                    if let Err(error) = self.carried.keep(keys, &mesh.records()).await {
+                    if let Err(error) = self.keep_carried(keys, &mesh.records()).await {
                         tracing::warn!(%about, "failed to save the key of a secret: {error:#}");
                     }
                     return Ok(opened);

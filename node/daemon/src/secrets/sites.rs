@@ -15,15 +15,13 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::secret::SecretError;
 use wattle_mesh_core::bundles::recipients;
+use wattle_mesh_core::custodians::{CUSTODIANS, central_custodians};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_net::{Mesh, NodeView};
 use wattle_node_base::pace::Pace;
 use wattle_node_base::refresh::StateRefresher;
 
 use super::{SecretService, owner};
-
-/// Maximum number of custodians of a secret, besides the node through which it is put.
-pub(super) const CUSTODIANS: usize = 2;
 
 /// Interval between attempts to get a missing secret.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -34,6 +32,22 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 impl SecretService {
     /// The nodes to which a per-site secret is sealed: its custodians, and as many of the `eligible` ones as fit.
     pub(crate) fn with_custodians(&self, eligible: Vec<NodeId>) -> Vec<NodeId> {
+        let nodes = self.central_custodians().unwrap_or_else(|| self.hub_custodians(&eligible));
+        let eligible: Vec<NodeId> =
+            eligible.into_iter().filter(|node| !nodes.contains(node)).collect();
+        nodes.into_iter().chain(eligible).take(Secret::MAX_NODES).collect()
+    }
+
+    /// The custodians of every secret that needs some, if the mesh is hardened.
+    pub(crate) fn central_custodians(&self) -> Option<Vec<NodeId>> {
+        let mesh = self.state.mesh()?;
+        let view = mesh.view();
+        let is_alive = |node| view.node(node).is_some_and(NodeView::is_reachable);
+        central_custodians(&mesh.rights(), self.state.id(), is_alive)
+    }
+
+    /// The custodians in any other mesh: this node, and some of a hub that has none of the `eligible` nodes.
+    fn hub_custodians(&self, eligible: &[NodeId]) -> Vec<NodeId> {
         let (me, view) = (self.state.id(), self.state.view().unwrap_or_default());
         let shops: BTreeSet<_> =
             eligible.iter().filter_map(|node| Some(&view.node(*node)?.cell)).collect();
@@ -47,9 +61,7 @@ impl SecretService {
         let custodians = [me].into_iter().chain(others.map(|node| node.id));
         let mut nodes: Vec<NodeId> = custodians.collect();
         nodes.extend(self.office_custodians(&nodes));
-        let eligible: Vec<NodeId> =
-            eligible.into_iter().filter(|node| !nodes.contains(node)).collect();
-        nodes.into_iter().chain(eligible).take(Secret::MAX_NODES).collect()
+        nodes
     }
 
     /// Whether all `nodes` are at offline sites other than this node's, or there are none. Then no node on this side could

@@ -1,4 +1,4 @@
-//! The copy of the log of a node that has no network. Its keeper verifies each entry on arrival, and so is a witness.
+//! The copy of the log of a node at another site. Its keeper verifies each entry on arrival, and so is a witness.
 //!
 //! A copy has the layout of a log, in a folder that is named after the node. If the log contradicts it, the copy is set
 //! aside as evidence and a new one begins, so that a restored node does not block its log.
@@ -25,6 +25,12 @@ const MAX_SET_ASIDE: usize = 3;
 /// Maximum number of findings of each kind in one arrival.
 const MAX_FINDINGS: usize = 10;
 
+/// File size above which a copy that grows by line starts a new file. Each delivery rewrites the last one.
+const LINE_FILE_BYTES: u64 = 256 << 10;
+
+/// File size above which no more damaged lines are kept.
+const MAX_EVIDENCE_BYTES: u64 = 2 * MAX_FILE_BYTES;
+
 /// The copy of one node's log.
 pub struct AuditCopy {
     node: NodeId,
@@ -34,6 +40,7 @@ pub struct AuditCopy {
     /// The file that is in memory, and whether it has unsaved lines.
     open: Option<Segment>,
     is_changed: bool,
+    has_line: bool,
     arrival: AuditArrival,
 }
 
@@ -68,7 +75,13 @@ impl AuditCopy {
         let folder = Self::folder(site, node);
         let files = folder.files()?.iter().filter_map(|path| first_of(path)).collect();
         let arrival = AuditArrival::default();
-        Ok(Self { node, folder, files, open: None, is_changed: false, arrival })
+        Ok(Self { node, folder, files, open: None, is_changed: false, has_line: false, arrival })
+    }
+
+    /// States whether the log also arrives over a line. The copy then grows in small steps, and may be ahead of a bundle.
+    #[must_use]
+    pub fn with_line(self, has_line: bool) -> Self {
+        Self { has_line, ..self }
     }
 
     /// Its last entry.
@@ -132,11 +145,16 @@ impl AuditCopy {
             Err(broken) => note(&mut self.arrival.failures, broken.to_string()),
         }
         // A damaged line is kept as evidence.
-        let has_room = |segment: &Segment| entry.is_err() || segment.bytes < MAX_FILE_BYTES;
+        let max_bytes = match entry {
+            Err(_) => MAX_EVIDENCE_BYTES,
+            Ok(_) if self.has_line => LINE_FILE_BYTES,
+            Ok(_) => MAX_FILE_BYTES,
+        };
+        let has_room = |segment: &Segment| segment.bytes < max_bytes;
         let end = self.load(head.number.max(before.number))?.map(|one| (one.end(), has_room(one)));
         if end != Some((before, true)) {
             let last = end.map_or(0, |(end, _)| end.number);
-            if entry.is_err() && last > before.number {
+            if entry.is_err() && (last > before.number || end == Some((before, false))) {
                 return Ok(());
             }
             if last < before.number {
@@ -146,7 +164,12 @@ impl AuditCopy {
             }
             self.save()?;
             let segment = Segment::new(Header { node: self.node, after: before });
-            self.files.insert(segment.first());
+            // A damaged line can claim any number, and must not get a file replaced that way.
+            let first = segment.first();
+            if self.files.contains(&first) && self.load(first)?.is_some() {
+                self.set_aside(&format!("it begins again with entry {first}"))?;
+            }
+            self.files.insert(first);
             self.open = Some(segment);
         }
         if let Some(segment) = &mut self.open {
@@ -183,6 +206,9 @@ impl AuditCopy {
             note(&mut self.arrival.warnings, gap);
             return Ok(());
         } else if number < last {
+            if self.has_line && self.hash_of(number)?.is_none_or(|held| held == head.hash) {
+                return Ok(());
+            }
             format!("it ends with entry {number}, but previously reached entry {last}")
         } else if self.hash_of(number)? != Some(head.hash) {
             format!("entry {number} differs from the one that its node signed")

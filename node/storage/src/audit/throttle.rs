@@ -9,7 +9,7 @@ use wattle_contracts::audit::AuditEvent;
 const MAX_ENTRIES_PER_PERIOD: u64 = 5;
 
 /// Length of the throttling window.
-const PERIOD: Duration = Duration::from_secs(60);
+pub(super) const PERIOD: Duration = Duration::from_secs(60);
 
 /// Maximum number of distinct kinds per event class, which is the first word of a kind's name. A flood of new names
 /// counts as one kind, and can't hide events of another class.

@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use wattle_contracts::audit::{AuditEvent, Head};
 use wattle_mesh_net::WallClock;
 
 use super::WriterCommand;
 use super::keep::Keep;
+use super::member_throttle::{MemberThrottle, member_behind};
 use super::throttle::Throttle;
 
 /// Maximum number of entries in one write.
@@ -32,6 +34,8 @@ pub(super) struct Writer {
     clock: WallClock,
     started: Instant,
     throttle: Throttle,
+    /// The events of members have passed it before they were queued.
+    members: Arc<Mutex<MemberThrottle>>,
     /// The number of events that did not fit in the queue.
     lost: Arc<AtomicU64>,
     /// The number of events that could not be written.
@@ -51,6 +55,7 @@ impl Writer {
         keep: Keep,
         clock: WallClock,
         lost: Arc<AtomicU64>,
+        members: Arc<Mutex<MemberThrottle>>,
         shown: watch::Sender<Head>,
     ) -> Self {
         let started = Instant::now();
@@ -60,6 +65,7 @@ impl Writer {
             clock,
             started,
             throttle: Throttle::default(),
+            members,
             lost,
             unwritten: 0,
             shown,
@@ -89,7 +95,9 @@ impl Writer {
         loop {
             match next {
                 Ok(WriterCommand::Happened(event)) => {
-                    if self.throttle.admits(self.started.elapsed(), &event) {
+                    if member_behind(&event).is_some()
+                        || self.throttle.admits(self.started.elapsed(), &event)
+                    {
                         batch.push(event);
                     }
                 }
@@ -106,6 +114,7 @@ impl Writer {
             }
         }
         batch.extend(self.throttle.counted(self.started.elapsed(), ends));
+        batch.extend(self.members.lock().counted(Instant::now(), ends));
         (batch, ends)
     }
 

@@ -10,7 +10,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use futures::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -18,10 +18,12 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use wattle_mesh_core::rights::Role;
 use wattle_node_api::{PackOutcome, PackRequest};
 use wattle_node_bundle::PackEvent;
 
 use super::{Shared, failure};
+use crate::api::caller::Caller;
 use crate::bundles::{BundleError, Bundles, STALL_TIMEOUT};
 
 pub(super) fn routes() -> Router<Shared> {
@@ -44,15 +46,17 @@ async fn status(State(bundles): State<Arc<Bundles>>, Query(query): Query<StatusQ
 
 async fn pack(
     State(bundles): State<Arc<Bundles>>,
+    Extension(caller): Extension<Caller>,
     request: Result<Json<PackRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
         Ok(Json(request)) => request,
         Err(error) => return failure(error.status(), error.body_text()),
     };
+    let is_by_admin = caller.key().is_some() && caller.has_role(Role::covers_all);
     let (out, mut events) = mpsc::channel(2);
     spawn_blocking(move || {
-        let outcome = match bundles.pack(&request, &out) {
+        let outcome = match bundles.pack(&request, is_by_admin, &out) {
             Ok(report) => PackOutcome::Packed(report),
             Err(error) => PackOutcome::Failed(error.to_string()),
         };

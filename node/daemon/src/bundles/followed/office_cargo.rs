@@ -9,7 +9,7 @@ use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{CellName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::following::{Point, Progress, Purpose};
 use wattle_node_providers::blobstore;
 use wattle_node_stores::followers::snapshot_tag;
@@ -98,6 +98,10 @@ impl OfficeCopyCargo {
 impl Cargo for OfficeCopyCargo {
     fn kind(&self) -> CargoKind {
         CargoKind::STORE_COPY
+    }
+
+    fn senders(&self) -> Senders {
+        Senders::Site
     }
 
     fn is_divisible(&self, _: &str) -> bool {

@@ -8,7 +8,7 @@ use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::following::{Point, Progress, Purpose};
 use wattle_mesh_core::routing::carries;
 use wattle_node_stores::followers::Holder;
@@ -107,6 +107,10 @@ impl SegmentCargo {
 impl Cargo for SegmentCargo {
     fn kind(&self) -> CargoKind {
         CargoKind::SEGMENTS
+    }
+
+    fn senders(&self) -> Senders {
+        Senders::EitherEnd
     }
 
     /// A part of a snapshot is of no use.

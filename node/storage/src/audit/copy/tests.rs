@@ -135,3 +135,35 @@ fn a_changed_entry_and_a_foreign_signature_are_reported_on_arrival() {
     let failures = logs.take(&[Excerpt::Signed(after, signature), entries]).failures;
     assert!(failures.len() == 2 && failures.iter().all(|why| why.contains("not the node's")));
 }
+
+#[test]
+fn a_bundle_that_a_line_has_overtaken_is_no_sign_of_tampering() {
+    let logs = Logs::new();
+    logs.write(1, 2, "a");
+    let late = logs.lacking();
+    logs.write(2, 2, "b");
+    logs.take(&logs.lacking());
+
+    let mut copy = logs.copy().with_line(true);
+    late.iter().for_each(|excerpt| copy.add(excerpt.clone()).unwrap());
+    assert_eq!(copy.finish(u64::MAX).unwrap(), clean(0));
+    assert_eq!(logs.take(&late).failures.len(), 1);
+}
+
+#[test]
+fn lines_with_false_numbers_do_not_erase_what_has_arrived() {
+    let logs = Logs::new();
+    logs.write(1, 2, "the theft");
+    logs.take(&logs.lacking());
+
+    let after = logs.copy().head().unwrap().unwrap();
+    let rewind = format!(r#"{} {{"n":0,"at":1,"what":"lost"}}"#, after.hash.hex());
+    let start = Head { number: 0, hash: Digest::of(b"another start") };
+    logs.take(&[
+        Excerpt::Entries { after, lines: vec![rewind] },
+        Excerpt::Entries { after: start, lines: vec!["nothing".into()] },
+    ]);
+
+    let evidence = Folder::new(set_aside_places(&logs.copy().folder).next().unwrap());
+    assert!(fs::read_to_string(evidence.file(1)).unwrap().contains("the theft"));
+}
