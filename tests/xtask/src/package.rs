@@ -5,6 +5,7 @@ mod checks;
 mod debian;
 mod files;
 mod image;
+mod sbom;
 mod tarball;
 mod trial;
 

@@ -136,6 +136,12 @@ impl Binary {
         Ok(command)
     }
 
+    /// The Rust target for which it was built.
+    pub(super) fn target(&self) -> String {
+        let library = if self.is_static { "musl" } else { "gnu" };
+        format!("{}-unknown-linux-{library}", self.machine.name)
+    }
+
     /// The paths of its shared libraries on this machine.
     pub(super) fn libraries(&self) -> Result<Vec<PathBuf>> {
         if self.is_static { Ok(Vec::new()) } else { libraries_of(&self.path) }

@@ -23,6 +23,7 @@ setpriv --reuid wattle --regid wattle --clear-groups /run/prefix/bin/wattle --ve
 manual=/run/prefix/share/doc/wattle/manual
 grep -q take-over $manual/recover/no-quorum.html || fail "the manual is not installed"
 grep -q take-over $manual/searchindex*.js || fail "the manual has no search"
+grep -q pkg:cargo/wasmtime@ /run/prefix/share/doc/wattle/sbom.cdx.json || fail "the SBOM is not installed"
 man=/run/prefix/share/man/man1
 cp $man/wattle-up.1.gz $man/wattle-old.1.gz
 touch $manual/old.html $man/wattle-exporter.1.gz
@@ -43,6 +44,7 @@ mkdir image root
 tar -xf "$image" -C image
 tar -xzf "image/$(sed 's/.*"Layers":\["\([^"]*\)".*/\1/' image/manifest.json)" -C root
 [ -s "image/$(sed 's/.*"Config":"\([^"]*\)".*/\1/' image/manifest.json)" ] || fail "manifest.json names no configuration"
+[ -s root/usr/share/doc/wattle/sbom.cdx.json ] || fail "the image has no SBOM"
 mkdir root/proc root/dev
 mount -t proc checks root/proc
 mount --rbind /dev root/dev

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{Binary, made, write};
+use super::{Binary, made, sbom, write};
 use crate::{command, manual, paths};
 
 /// The systemd unit.
@@ -38,6 +38,7 @@ pub(super) fn lay_out(binary: &Binary, tree: &Path) -> Result<PathBuf> {
     {
         write(&doc.join(to), fs::read(paths::root().join(from))?, 0o644)?;
     }
+    write(&tree.join(sbom::PATH), sbom::of(&binary.target())?, 0o644)?;
     manual::build(&doc.join("manual"))?;
     Ok(tree.to_path_buf())
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::{Packer, binary, made, write};
+use super::{Packer, binary, made, sbom, write};
 use crate::{command, packages};
 
 /// The ID of the user that runs the node and owns its data folder.
@@ -83,6 +83,7 @@ fn layer(packer: &Packer, layout: &Path) -> Result<(Value, String)> {
     write(&root.join("usr/bin/wattle"), fs::read(&packer.binary.path)?, 0o755)?;
     let (shell, shell_libraries) = shell(packer)?;
     write(&root.join(SHELL), fs::read(shell)?, 0o755)?;
+    write(&root.join("usr").join(sbom::PATH), fs::read(packer.tree.join(sbom::PATH))?, 0o644)?;
     write(&root.join("etc/wattle/wattle.toml"), SETTINGS, 0o644)?;
     for library in packer.binary.libraries()?.into_iter().chain(shell_libraries) {
         write(&root.join(library.strip_prefix("/")?), fs::read(&library)?, 0o755)?;
