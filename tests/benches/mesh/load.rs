@@ -17,6 +17,7 @@ use crate::statistics::{nanos_since, rate};
 pub(crate) struct Exchange {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
+    pub(crate) authorization: Option<&'static str>,
     pub(crate) response: Expected,
 }
 
@@ -28,6 +29,28 @@ pub(crate) enum Expected {
     EndingIn(&'static str),
 }
 
+impl Exchange {
+    /// Sends the request once, and returns the body of any response.
+    pub(crate) async fn text(self, server: SocketAddr) -> Result<String> {
+        let stream = TokioIo::new(TcpStream::connect(server).await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+        tokio::spawn(connection);
+
+        let response = sender.send_request(self.request()?).await?;
+        let body = response.into_body().collect().await?.to_bytes();
+        Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    fn request(self) -> Result<Request<Empty<Bytes>>> {
+        let mut request =
+            Request::builder().method(self.method).uri(self.path).header("host", "bench");
+        if let Some(authorization) = self.authorization {
+            request = request.header("authorization", authorization);
+        }
+        Ok(request.body(Empty::new())?)
+    }
+}
+
 impl Expected {
     fn matches(self, body: &[u8]) -> bool {
         match self {
@@ -37,8 +60,12 @@ impl Expected {
     }
 }
 
-pub(crate) const HELLO: Exchange =
-    Exchange { method: "GET", path: "/", response: Expected::Exactly("hello\n") };
+pub(crate) const HELLO: Exchange = Exchange {
+    method: "GET",
+    path: "/",
+    authorization: None,
+    response: Expected::Exactly("hello\n"),
+};
 
 /// Requests per second, and the nanoseconds of each.
 pub(crate) struct Load {
@@ -73,8 +100,7 @@ async fn client(server: SocketAddr, exchange: Exchange, end: Instant) -> Result<
     let mut times = Vec::new();
     while times.is_empty() || Instant::now() < end {
         let begun = Instant::now();
-        let request = Request::builder().method(exchange.method).uri(exchange.path);
-        let request = request.header("host", "bench").body(Empty::<Bytes>::new())?;
+        let request = exchange.request()?;
         sender.ready().await?;
         let response = sender.send_request(request).await?;
         let status = response.status();

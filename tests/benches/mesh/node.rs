@@ -173,7 +173,7 @@ impl Site {
         Ok(file)
     }
 
-    /// Gives a provider its password.
+    /// Gives a provider or a component its password.
     pub(crate) fn put_password(&self, node: &Node, provider: &str, password: &str) -> Result<()> {
         let path = self.folder.path().join("password");
         fs::write(&path, password)?;

@@ -17,12 +17,28 @@ use crate::threads::Threads;
 use crate::timed::{Timed, compared, in_turns};
 use crate::{native_till, places};
 
-pub(crate) const SELL: Exchange =
-    Exchange { method: "POST", path: "/sell/tea", response: Expected::EndingIn(" tea 119\n") };
+pub(crate) const SELL: Exchange = Exchange {
+    method: "POST",
+    path: "/sell/tea",
+    authorization: None,
+    response: Expected::EndingIn(" tea 119\n"),
+};
+
+/// The login `office:password`.
+const LOGIN: Option<&str> = Some("Basic b2ZmaWNlOnBhc3N3b3Jk");
+
+/// The office's totals: a call to another node, and a query there.
+pub(crate) const TOTALS: Exchange = Exchange {
+    method: "GET",
+    path: "/office",
+    authorization: LOGIN,
+    response: Expected::EndingIn("\n"),
+};
 
 const SET_PRICE: Exchange = Exchange {
     method: "POST",
     path: "/office/price/tea/100",
+    authorization: LOGIN,
     response: Expected::Exactly("tea 100\n"),
 };
 
@@ -239,7 +255,7 @@ pub(crate) async fn sell_for(
 pub(crate) async fn until_booked(gateway: SocketAddr) -> Result<()> {
     let sold = receipts(gateway).await?;
     wait("the office to book the sales", async || {
-        let booked = count_in(&get(gateway, "bench", "/office").await.text)?;
+        let booked = count_in(&TOTALS.text(gateway).await?)?;
         ensure!(booked == sold, "it has {booked} of {sold}");
         Ok(())
     })
@@ -262,6 +278,7 @@ pub(crate) async fn deploy(site: &Site, manifest: &str, admin: &Node, till: &Nod
         site.sign_folder(&migrations, &format!("{part}-sql"))?;
     }
     site.apply(admin, manifest, &GUESTS)?;
+    site.put_password(admin, "chain/office", "password")?;
     succeeds(admin.http().await?, SET_PRICE).await?;
     // Without its copy, a till needs the office for each price.
     let fetch = ["store", "history", "chain/catalogue", "--verify"];

@@ -4,11 +4,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use wattle_tests::http::get;
 
 use crate::commands::Options;
 use crate::idle::{resident_mib, status};
-use crate::load::{self, Exchange, Expected};
+use crate::load::{self, Exchange};
 use crate::node::{Node, Site, wait};
 use crate::report::Report;
 use crate::{places, sale};
@@ -18,9 +17,6 @@ const BURST_INTERVAL: Duration = Duration::from_millis(250);
 const BURST_TIME: Duration = Duration::from_millis(3);
 const BURST_CONNECTIONS: usize = 4;
 
-/// The office's totals: a call to another node, and a query there.
-const TOTALS: Exchange =
-    Exchange { method: "GET", path: "/office", response: Expected::EndingIn("\n") };
 const HELLO: Exchange = Exchange { path: "/hello", ..load::HELLO };
 
 const HELLO_APP: &str = r#"app = "greeter"
@@ -43,7 +39,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     site.apply(&till, HELLO_APP, &["hello"])?;
     let gateway = till.http().await?;
     wait("the first booking", async || {
-        load::put(gateway, TOTALS, 1, Duration::ZERO).await.map(drop)
+        load::put(gateway, sale::TOTALS, 1, Duration::ZERO).await.map(drop)
     })
     .await?;
     let (before, begun) = (sale::receipts(gateway).await?, Instant::now());
@@ -84,7 +80,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         stored - before
     );
     wait("the office to book every sale once", async || {
-        let booked = sale::count_in(&get(gateway, "bench", TOTALS.path).await.text)?;
+        let booked = sale::count_in(&sale::TOTALS.text(gateway).await?)?;
         ensure!(booked == stored, "it has booked {booked} of {stored}");
         Ok(())
     })

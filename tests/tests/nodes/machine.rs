@@ -119,6 +119,16 @@ impl Machine {
 
     /// Sends a request to the gateway of this machine. Returns the status, which is 0 after a timeout, and the body.
     pub(super) async fn request(&self, method: &str, host: &str, path: &str) -> (u16, String) {
+        self.request_with(method, path, &format!("host: {host}")).await
+    }
+
+    /// The same with these lines of `headers`.
+    pub(super) async fn request_with(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &str,
+    ) -> (u16, String) {
         let process = format!("/proc/{}/ns/net", self.node.unwrap());
         assert!(Path::new(&process).exists(), "the node has ended by itself");
         let mut response = String::new();
@@ -127,10 +137,8 @@ impl Machine {
             let mut stream = socket.connect((Ipv4Addr::LOCALHOST, 8080).into()).await?;
             stream
                 .write_all(
-                    format!(
-                        "{method} {path} HTTP/1.0\r\nhost: {host}\r\ncontent-length: 0\r\n\r\n"
-                    )
-                    .as_bytes(),
+                    format!("{method} {path} HTTP/1.0\r\n{headers}\r\ncontent-length: 0\r\n\r\n")
+                        .as_bytes(),
                 )
                 .await?;
             stream.read_to_string(&mut response).await

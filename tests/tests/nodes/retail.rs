@@ -15,6 +15,9 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use crate::machine::Machine;
 
+/// The headers of a request with the login `office:password`.
+const LOGGED_IN: &str = "host: localhost\r\nauthorization: Basic b2ZmaWNlOnBhc3N3b3Jk";
+
 /// The head office, with the project that is deployed from it.
 pub(crate) struct Office {
     pub(crate) machine: Machine,
@@ -26,6 +29,20 @@ impl Office {
         copy_retail(&folder.join("retail"));
         let mut machine = Machine::new(folder, "office", "office", place);
         machine.up(&["--name", "office", "--label", "cell=hq"]).await;
+
+        let password = folder.join("password");
+        fs::write(&password, "password").unwrap();
+        machine
+            .wattle(&[
+                "secret",
+                "put",
+                "chain/office",
+                "password",
+                "--file",
+                password.to_str().unwrap(),
+            ])
+            .await
+            .ok();
         Self { machine, folder: folder.into() }
     }
 
@@ -104,7 +121,7 @@ impl Office {
 /// Sends a request until it succeeds, and returns the body.
 pub(crate) async fn succeeds(machine: &Machine, method: &str, path: &str) -> String {
     eventually(&format!("{} answers {path}", machine.name), PATIENCE, async || {
-        let (status, body) = machine.request(method, "localhost", path).await;
+        let (status, body) = machine.request_with(method, path, LOGGED_IN).await;
         if status == 200 { Ok(body) } else { Err(format!("{status} {body}")) }
     })
     .await
@@ -308,6 +325,7 @@ async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_on
         sells_tea_for(till, 238).await;
     }
     assert_eq!(north.request("GET", "localhost", "/office").await.0, 404);
+    assert_eq!(office.machine.request("POST", "localhost", "/office/price/tea/1").await.0, 401);
 
     // A new shop needs no deployment, and gets the prices by itself.
     let east = office.add_till("east-1", "east", network.place()).await;

@@ -1,9 +1,11 @@
-//! Sets the prices of all shops, and books their sales.
+//! Sets the prices of all shops, and books their sales. Every request needs the [`login`].
 //!
 //! | request | response |
 //! | --- | --- |
 //! | `POST /office/price/ITEM/CENTS` | sets a price without tax for all shops |
 //! | `GET /office` | a line for each shop: its name, its number of sales, and their total |
+
+mod login;
 
 use wattle_sdk::http::{self, IntoResponse, Request, RequestExt, StatusCode};
 use wattle_sdk::{Result, messages, sql, timers};
@@ -17,9 +19,13 @@ const TOTALS: &str = "SELECT shop, count(*), sum(cents) FROM sales GROUP BY shop
 const CLOSE_DAYS: &str =
     "REPLACE INTO daily_totals SELECT day, shop, sum(cents) FROM sales GROUP BY day, shop";
 
-http::handler!(route);
+http::handler!(serve);
 messages::handler!(book);
 timers::handler!(close_days);
+
+fn serve(request: Request) -> impl IntoResponse {
+    login::check(&request).map(|()| route(request))
+}
 
 fn route(request: Request) -> impl IntoResponse {
     let text = match (request.method().as_str(), request.segments().as_slice()) {

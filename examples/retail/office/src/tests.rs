@@ -4,6 +4,32 @@ use wattle_sdk::testing;
 use super::*;
 
 #[test]
+fn only_the_right_password_opens_the_office() -> Result<()> {
+    testing::migrate("sql")?;
+    let status = |headers: &[(&'static str, &'static str)]| {
+        let mut request = Request::default();
+        *request.uri_mut() = "/office".parse().unwrap();
+        for (name, value) in headers {
+            request.headers_mut().insert(*name, http::HeaderValue::from_static(value));
+        }
+        serve(request).into_response().status()
+    };
+    let empty = ("authorization", "Basic b2ZmaWNlOg=="); // office:
+    let right = ("authorization", "Basic b2ZmaWNlOnRlYQ=="); // office:tea
+
+    assert_eq!(status(&[empty]), 403);
+    testing::set_secret("password", "");
+    assert_eq!(status(&[empty]), 403);
+
+    testing::set_secret("password", "tea");
+    assert_eq!(status(&[]), 401);
+    assert_eq!(status(&[empty]), 401);
+    assert_eq!(status(&[right]), 200);
+    assert_eq!(status(&[right, ("origin", "https://other.example")]), 403);
+    Ok(())
+}
+
+#[test]
 fn a_price_is_stored_only_if_it_is_a_number() -> Result<()> {
     testing::migrate("../catalogue/sql")?;
     testing::request(route, "POST", "/office/price/tea/100", "")?;

@@ -31,6 +31,7 @@ MANIFEST
         -e "s|^source = \"(\w+)\".*|&\nbuild = \"cp $GUESTS/retail_\1.wasm ../build/\1.wasm\"|" app.toml
     cp "$GUESTS/keeper.wasm" payments/
     printf n >north.key
+    printf password | wattle secret put chain/office password
 
     # A development binary is too large to copy, so the release is a script that runs it.
     printf '#!/bin/sh\n# wattle release 9.0.0\nexec %s "$@"\n' "$SCENE/bin/wattle" >new/wattle
@@ -118,7 +119,7 @@ all_is_well() {
 }
 
 all_is_booked() {
-    difference() { curl -s localhost:8080/office | diff - <(cat "$SCENE"/receipts/*) && echo equal; }
+    difference() { curl -u office:password -s localhost:8080/office | diff - <(cat "$SCENE"/receipts/*) && echo equal; }
     await '^equal$' difference
 }
 

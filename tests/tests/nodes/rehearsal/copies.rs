@@ -18,9 +18,12 @@ nodes = [
 [[app]]
 manifest = "app.toml"
 on = "hq"
-change.component.office = { per = "cell", on.cell = ["hq", "north"] }
+change.component.office = { per = "cell", on.cell = ["hq", "north"], secrets.password.from_node = "password" }
 change.http = [{ component = "till" }, { component = "office", path = "/office" }]
 "#;
+
+/// The login `office:password`.
+const LOGIN: &str = "headers.authorization = 'Basic b2ZmaWNlOnBhc3N3b3Jk'";
 
 /// Runs [`CHAIN`] between these parts of a scenario.
 async fn simulate(head: &str, tail: &str, flags: &[&str]) -> Value {
@@ -42,7 +45,9 @@ async fn simulate(head: &str, tail: &str, flags: &[&str]) -> Value {
 /// Checks the status of each request, which has its second, its node and its path.
 async fn responds(head: &str, tail: &str, requests: &[(u32, &str, &str, u16)]) {
     let tables = requests.iter().map(|(at, on, path, _)| {
-        format!("\n[[request]]\nat = '{at}s'\non = '{on}'\nmethod = 'POST'\npath = '{path}'")
+        format!(
+            "\n[[request]]\nat = '{at}s'\non = '{on}'\nmethod = 'POST'\npath = '{path}'\n{LOGIN}"
+        )
     });
     let run = simulate(head, &(tail.to_owned() + &tables.collect::<String>()), &["--wasm"]).await;
     let responses = &run["single_responses"];

@@ -257,7 +257,13 @@ pub(crate) const GUESTS: &[Guest] = &[
     Guest {
         file: "retail_office.wasm",
         source: Source::Rust("retail_office"),
-        may_import: &["wasi:", "wattle:messaging/types@0.1.0", "wattle:sql/", "wattle:timers/"],
+        may_import: &[
+            "wasi:",
+            "wattle:messaging/types@0.1.0",
+            "wattle:secrets/",
+            "wattle:sql/",
+            "wattle:timers/",
+        ],
         exports: &[
             "wasi:http/incoming-handler@0.2.12",
             "wattle:messaging/incoming-handler@0.1.0",
