@@ -60,9 +60,10 @@ impl Doctor {
         let findings = match client.get::<NodesReply>("/v1/nodes").await {
             Ok(_) => {
                 // The tests take seconds, in which connections may end.
-                let diagnosis = client.post("/v1/diagnosis", &json!({})).await?;
+                let diagnosis: Diagnosis = client.post("/v1/diagnosis", &json!({})).await?;
                 let nodes: NodesReply = client.get("/v1/nodes").await?;
                 let mut findings = check(&nodes, &diagnosis);
+                findings.push(machine::encryption(diagnosis.disk_encrypted));
                 let titles = nodes.site_titles();
                 let bundles = client.get("/v1/bundles").await.ok();
                 findings.extend(

@@ -1,5 +1,7 @@
 //! The tests that a node runs for `wattle doctor`.
 
+mod disk_encryption;
+
 use futures::future::join_all;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::OfflineSite;
@@ -43,6 +45,7 @@ pub(crate) async fn diagnose(mesh: &Mesh, data_dir: &DataDir) -> Diagnosis {
         names,
         clock_offsets: mesh.clock_offsets().await,
         disk_left_bytes: Reserve::of(data_dir.root()).left(),
+        disk_encrypted: disk_encryption::of_data_folder(data_dir),
     }
 }
 

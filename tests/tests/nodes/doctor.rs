@@ -48,6 +48,7 @@ async fn doctor_names_what_is_blocked_and_the_traffic_adds_up_to_the_packets() {
     let text = shop.verb(["doctor", "--report", report.to_str().unwrap()]).await.ok();
     assert!(text.contains("responds only over TCP"), "{text}");
     assert!(text.contains(&format!("allow UDP to {}", here.join_address())), "{text}");
+    assert!(text.contains(" encryption "), "{text}");
     let report = std::fs::read_to_string(report).unwrap();
     assert!(report.contains("responds only over TCP") && report.contains(office.id()), "{report}");
     assert!(!report.contains("hunter2"), "{report}");

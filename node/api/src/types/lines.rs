@@ -37,6 +37,9 @@ pub struct Diagnosis {
     pub clock_offsets: BTreeMap<NodeId, i64>,
     /// The bytes that may still be stored on the disk of the data folder, if that is known.
     pub disk_left_bytes: Option<u64>,
+    /// Whether the data folder is on a device that dm-crypt encrypts, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_encrypted: Option<bool>,
 }
 
 /// The tests of one peer or join address.

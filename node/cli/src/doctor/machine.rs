@@ -94,6 +94,19 @@ pub(super) fn disk(left: Option<u64>) -> Finding {
     }
 }
 
+/// Never a problem: the node works, and the disk may be encrypted in a way that it can't see.
+pub(super) fn encryption(is_encrypted: Option<bool>) -> Finding {
+    let text = match is_encrypted {
+        Some(true) => {
+            return Finding::ok("encryption", "the data folder is on an encrypted device".into());
+        }
+        Some(false) => "the data folder is not on an encrypted device",
+        None => "the node can't tell whether its data folder is encrypted",
+    };
+    let remedy = "if the machine could be stolen, put the folder on LUKS; see \"An encrypted data folder\" in the manual";
+    Finding::warning("encryption", text.into(), remedy)
+}
+
 pub(super) fn stores(nodes: &NodesReply) -> Option<Finding> {
     let own = nodes.nodes.iter().find(|node| node.is_self && !node.damaged.is_empty())?;
     let stores: Vec<String> = own.damaged.iter().map(ToString::to_string).collect();
