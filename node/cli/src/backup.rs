@@ -1,19 +1,23 @@
 //! `wattle node backup` and `wattle node restore`.
 
 mod absent_keys;
+mod archive;
 
 use std::io::{IsTerminal as _, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
 use serde_json::json;
+use wattle_contracts::id::NodeId;
 use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, IfKnown, Progress};
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_stores::backup::{self, OnDamage};
 
+use self::archive::{Decrypted, Unencrypted};
 use super::NodeArgs;
+use super::age::{Decryption, Encryption, is_encrypted};
 use super::output::{print, print_outcome, shown};
 
 /// Back up a node's data folder while the node runs.
@@ -23,9 +27,15 @@ use super::output::{print, print_outcome, shown};
 /// one is complete. It lists the keys that are not in the backup, such as the mesh's.
 #[derive(Args)]
 pub(super) struct Backup {
-    /// The destination: a new folder, or an earlier backup. Keep it private, because it holds the node's key.
+    /// The destination: a new folder, or an earlier backup. Keep it private, because it holds the node's key. With
+    /// --encrypt-to, it is a file.
     #[arg(value_name = "FOLDER")]
     to: PathBuf,
+    #[command(flatten)]
+    encryption: Encryption,
+    /// With --encrypt-to: replace an existing file, once the new one is complete.
+    #[arg(long, requires = "encrypt_to")]
+    replace: bool,
     /// The node's data folder.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
@@ -42,9 +52,11 @@ pub(super) struct Backup {
 /// Every file is verified. The node must not be running elsewhere: two nodes can't share a key.
 #[derive(Args)]
 pub(super) struct Restore {
-    /// The backup.
+    /// The backup: a folder, or an encrypted file.
     #[arg(value_name = "FOLDER")]
     from: PathBuf,
+    #[command(flatten)]
+    decryption: Decryption,
     /// The data folder to create: a new one, or that of an interrupted restore.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
@@ -58,31 +70,15 @@ impl Backup {
         let to = std::path::absolute(&self.to)?;
         let key = NodeArgs::local(&self.data).with_key(self.operator_key.clone()).operator_key();
         let client = Client::new(&self.data.join("api.sock"), key);
-        let (node, verified) =
-            match client.post_lines("/v1/backup", &BackupRequest { to: to.clone() }).await {
-                Ok(lines) => {
-                    let mut lines = Box::pin(lines);
-                    loop {
-                        let Some(IfKnown(line)) = lines.next().await.transpose()? else {
-                            bail!("the node stopped during the backup; run this command again");
-                        };
-                        match line {
-                            Some(BackupLine::Copied(progress)) => show(progress),
-                            Some(BackupLine::Done { node, verified }) => break (node, verified),
-                            Some(BackupLine::Failed { why }) => bail!("the backup failed: {why}"),
-                            None => {}
-                        }
-                    }
-                }
-                // No node runs on the folder, so this process copies it.
-                Err(error) if error.is_nobody() => {
-                    (backup::make_of_stopped(&self.data, &to, &mut on_progress)?, true)
-                }
-                Err(error @ ClientError::TooOld { .. }) => {
-                    bail!("{error}; or stop the node, and run this command again")
-                }
-                Err(error) => return Err(error.into()),
-            };
+        let (node, verified) = if self.encryption.is_wanted() {
+            let file = self.encryption.create(&client, &to, self.replace).await?;
+            let folder = Unencrypted::new_in(&self.data)?;
+            let copied = self.copy(&client, folder.path()).await?;
+            folder.encrypt(file)?;
+            copied
+        } else {
+            self.copy(&client, &to).await?
+        };
         clear();
         let absent = absent_keys::of(&self.data);
         let folder = to.display().to_string();
@@ -101,12 +97,46 @@ impl Backup {
         }
         Ok(())
     }
+
+    /// Writes the backup to the folder `to`. Returns the node, and whether it has verified the backup.
+    async fn copy(&self, client: &Client, to: &Path) -> Result<(NodeId, bool)> {
+        let copied = match client.post_lines("/v1/backup", &BackupRequest { to: to.into() }).await {
+            Ok(lines) => {
+                let mut lines = Box::pin(lines);
+                loop {
+                    let Some(IfKnown(line)) = lines.next().await.transpose()? else {
+                        bail!("the node stopped during the backup; run this command again");
+                    };
+                    match line {
+                        Some(BackupLine::Copied(progress)) => show(progress),
+                        Some(BackupLine::Done { node, verified }) => break (node, verified),
+                        Some(BackupLine::Failed { why }) => bail!("the backup failed: {why}"),
+                        None => {}
+                    }
+                }
+            }
+            // No node runs on the folder, so this process copies it.
+            Err(error) if error.is_nobody() => {
+                (backup::make_of_stopped(&self.data, to, &mut on_progress)?, true)
+            }
+            Err(error @ ClientError::TooOld { .. }) => {
+                bail!("{error}; or stop the node, and run this command again")
+            }
+            Err(error) => return Err(error.into()),
+        };
+        Ok(copied)
+    }
 }
 
 impl Restore {
     pub(super) fn run(self) -> Result<()> {
         let on_damage = if self.skip_damaged { OnDamage::Skip } else { OnDamage::Fail };
-        let restored = backup::restore(&self.from, &self.data, on_damage, &mut on_progress);
+        let decrypt = || Decrypted::new(&self.from, &self.decryption, &self.data);
+        let decrypted =
+            is_encrypted(&self.from).then(decrypt).transpose().context("nothing was restored")?;
+        let folder = decrypted.as_ref().map_or_else(|| self.from.clone(), Decrypted::path);
+
+        let restored = backup::restore(&folder, &self.data, on_damage, &mut on_progress);
         clear();
         let restored = restored?;
         for (file, damage) in &restored.skipped {

@@ -1,4 +1,4 @@
-//! `wattle node id` and `wattle access key new`.
+//! `wattle node id` and `wattle access key`.
 
 use std::path::PathBuf;
 
@@ -47,6 +47,8 @@ pub(super) enum KeyVerb {
     New(New),
     /// Show a publisher's public key.
     Show(Show),
+    /// Convert an operator's private key for the program `age`, which then opens encrypted backups without Wattle.
+    ToAge(ToAge),
 }
 
 #[derive(Args)]
@@ -63,6 +65,16 @@ pub(super) struct Show {
     key: PathBuf,
 }
 
+#[derive(Args)]
+pub(super) struct ToAge {
+    /// The operator's private key.
+    #[arg(value_name = "FILE")]
+    key: PathBuf,
+    /// The identity file to write. It is as secret as the key.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+}
+
 impl KeyVerb {
     pub(super) fn run(self) -> Result<()> {
         match self {
@@ -70,6 +82,11 @@ impl KeyVerb {
                 let key = SigningKey::generate()?;
                 data_dir::write_private(&verb.out, key.to_text().as_bytes())?;
                 print(&format!("{}\n", PublisherKey::from_bytes(key.public())))
+            }
+            Self::ToAge(verb) => {
+                let identity = crate::age::identity(&data_dir::read_key(&verb.key)?);
+                data_dir::write_private(&verb.out, identity.as_bytes())?;
+                print(&format!("{}\n", verb.out.display()))
             }
             Self::Show(verb) => {
                 let key = data_dir::read_key(&verb.key)?;

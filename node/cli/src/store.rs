@@ -23,7 +23,7 @@ mod progress;
 pub(crate) mod replicas;
 pub(crate) mod restore;
 mod rm;
-mod scratch;
+pub(crate) mod scratch;
 mod sites;
 mod take_over;
 mod upload;

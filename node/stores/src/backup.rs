@@ -21,5 +21,8 @@ pub use self::make::make;
 pub use self::make::{check_database, make_of_stopped, with_stopped};
 pub use self::restore::{OnDamage, restore};
 
+/// The only place in a data folder that may take a backup: one that is encrypted from there. Backups skip it.
+pub const BEFORE_ENCRYPTION: &str = ".tmp-before-encryption";
+
 /// Receives progress. An error aborts the operation.
 pub type OnProgress<'a> = dyn FnMut(Progress) -> Result<()> + 'a;

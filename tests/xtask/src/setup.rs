@@ -40,6 +40,7 @@ const ETCD: &[(&str, &str)] = &[("etcd", "etcd-server")];
 /// Third-party clients and servers. With systemd, Debian's packages start some of them as services. Without them, the
 /// tests that need them are skipped.
 const COUNTERPARTS: &[(&str, &str)] = &[
+    ("age", "age"),
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("docker-registry", "docker-registry"),

@@ -49,14 +49,19 @@ impl AwaitedStore {
 
     /// Writes the office's copy to `file`.
     pub(crate) async fn back_up(&self, file: &Path) -> Result<()> {
-        let backup = Backup { store: self.store.clone(), file: file.into(), at: self.at.clone() };
+        let backup = Backup::new(self.store.clone(), file.into(), self.at.clone());
         backup.write().await.map(drop)
     }
 
     /// Fills it from `file`, and gives it a home. `replace` deletes the data that an interrupted attempt has left.
     pub(crate) async fn restore(&self, file: &Path, replace: bool) -> Result<()> {
-        let restore =
-            Restore { file: file.into(), store: self.store.clone(), replace, at: self.at.clone() };
+        let restore = Restore {
+            file: file.into(),
+            store: self.store.clone(),
+            replace,
+            decryption: Default::default(),
+            at: self.at.clone(),
+        };
         restore.fill(true).await.map(drop)
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use ring::digest;
 use serde_json::{Deserializer, Value, json};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
@@ -23,6 +24,7 @@ use super::bytes;
 use super::office_copy::marked;
 use super::progress::TransferProgress;
 use super::upload::{Upload, parts};
+use crate::age::{Decryption, Encryption, is_encrypted};
 use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
 use crate::site::declared_app;
@@ -41,6 +43,11 @@ pub(crate) struct Backup {
     /// The file to write. An earlier backup of a store is replaced once the new one is complete.
     pub(super) file: PathBuf,
     #[command(flatten)]
+    pub(super) encryption: Encryption,
+    /// With --encrypt-to: replace an existing file, once the new one is complete.
+    #[arg(long, requires = "encrypt_to")]
+    pub(super) replace: bool,
+    #[command(flatten)]
     pub(super) at: StoreArgs,
 }
 
@@ -49,6 +56,7 @@ pub(crate) struct Restore {
     pub(super) file: PathBuf,
     pub(super) store: ComponentId,
     pub(super) replace: bool,
+    pub(super) decryption: Decryption,
     pub(super) at: StoreArgs,
 }
 
@@ -78,7 +86,18 @@ pub(super) enum Atomicity<'a> {
     Required { refusal: &'a str },
 }
 
+/// A writer that computes the digest of its content.
+struct Digesting<'a> {
+    out: &'a mut dyn Write,
+    digest: digest::Context,
+}
+
 impl Backup {
+    /// An unencrypted backup.
+    pub(super) fn new(store: ComponentId, file: PathBuf, at: StoreArgs) -> Self {
+        Self { store, file, encryption: Encryption::default(), replace: false, at }
+    }
+
     pub(super) async fn run(self) -> Result<()> {
         let (outcome, text) = self.write().await?;
         print_outcome(self.at.node.json, &outcome, &text)
@@ -86,6 +105,43 @@ impl Backup {
 
     /// Writes the file, and returns the outcome as JSON and as text.
     pub(super) async fn write(&self) -> Result<(Value, String)> {
+        let store = &self.store;
+        let path = self.file.display();
+        let unit = unit_of(&self.at.kind_of(store).await.context("no backup was written")?);
+        let Received { entries, size, copy } = if self.encryption.is_wanted() {
+            self.write_encrypted().await?
+        } else {
+            self.write_plain().await?
+        };
+
+        let outcome =
+            json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
+        let source = if copy.is_some() { " from the office's copy" } else { "" };
+        let text =
+            format!("backed up {store}{source} to {path}: {}\n", amount(entries, unit, size));
+        Ok((marked(outcome, copy.as_ref()), text))
+    }
+
+    async fn write_encrypted(&self) -> Result<Received> {
+        let mut file =
+            self.encryption.create(&self.at.node.client()?, &self.file, self.replace).await?;
+        let mut content =
+            Digesting { out: file.input(), digest: digest::Context::new(&digest::SHA256) };
+        let received = receive(&self.at, &self.store, &mut content, &self.file).await;
+        let received = received.context("no backup was written")?;
+        ensure!(
+            received.copy.is_none() || !self.file.metadata().is_ok_and(|other| other.len() > 0),
+            "{} may have newer data than the office's copy, so it was kept: choose another name",
+            self.file.display()
+        );
+
+        let digest = Digest::from_bytes(content.digest.finish().as_ref().try_into()?);
+        file.input().write_all(format!("\n{digest}\n").as_bytes())?;
+        file.finish()?;
+        Ok(received)
+    }
+
+    async fn write_plain(&self) -> Result<Received> {
         let (store, path) = (&self.store, self.file.display());
         let failed = || format!("can't write {path}");
         if let Ok(other) = self.file.metadata() {
@@ -98,13 +154,12 @@ impl Backup {
         }
         let folder = folder_of(&self.file);
         let mut draft = NamedTempFile::new_in(folder).with_context(failed)?;
-        let unit = unit_of(&self.at.kind_of(store).await.context("no backup was written")?);
         let received = receive(&self.at, store, &mut draft, &self.file).await;
-        let Received { entries, size, copy } = received.context("no backup was written")?;
+        let received = received.context("no backup was written")?;
 
         // The office's copy may be older than the last backup, and the site may be lost.
         let existing = File::open(&self.file).ok().and_then(|file| head(&file));
-        let heads = existing.zip(head(draft.as_file())).zip(copy.as_ref());
+        let heads = existing.zip(head(draft.as_file())).zip(received.copy.as_ref());
         ensure!(
             !heads.is_some_and(|((old, new), copy)| is_newer(&old, &new, copy.is_replica)),
             "{path} has newer data of `{store}` than this copy, so it was kept: choose another name"
@@ -117,12 +172,19 @@ impl Backup {
             File::open(folder)?.sync_all()
         };
         keep().with_context(failed)?;
-        let outcome =
-            json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
-        let source = if copy.is_some() { " from the office's copy" } else { "" };
-        let text =
-            format!("backed up {store}{source} to {path}: {}\n", amount(entries, unit, size));
-        Ok((marked(outcome, copy.as_ref()), text))
+        Ok(received)
+    }
+}
+
+impl Write for Digesting<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write_all(bytes)?;
+        self.digest.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 
@@ -163,7 +225,19 @@ impl Restore {
             self.file.metadata().with_context(failed)?.is_file(),
             "{path} is not a file; for the backup of a node, see: wattle node restore"
         );
-        let file = File::open(&self.file).with_context(failed)?;
+        let file = if is_encrypted(&self.file) {
+            // Without a name, no other user can read it, and an interrupted command leaves nothing behind.
+            let file = tempfile::tempfile().context("can't create a temporary file")?;
+            let decrypted = self.decryption.decrypt(
+                &self.file,
+                self.at.node.operator_key(),
+                file.try_clone()?.into(),
+            );
+            decrypted.context("nothing was restored")?;
+            file
+        } else {
+            File::open(&self.file).with_context(failed)?
+        };
         ensure!(is_backup(&file), "{path} is not the backup of a store; see: wattle store backup");
         let (size, digest) = verify(&file).with_context(failed)?.with_context(|| {
             format!("{path} is damaged or incomplete: it differs from its checksum, so nothing was restored")

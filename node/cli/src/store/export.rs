@@ -3,7 +3,7 @@
 mod extractor;
 
 use std::fs::{self, File, Permissions};
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -19,9 +19,10 @@ use self::extractor::DatabaseExtractor;
 use super::backup::{Backup, Received, folder_of, receive};
 use super::bytes;
 use super::databases::KnownDatabases;
-use super::formats::{ContentArgs, Format, csv, dump, entries_of, sqlite_file};
+use super::formats::{ContentArgs, Format, csv, dump, entries_of, extension, sqlite_file};
 use super::office_copy::marked;
 use super::scratch::Scratch;
+use crate::age::Encryption;
 use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
 use crate::site::declared_app;
@@ -41,6 +42,8 @@ pub(crate) struct Export {
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
+    encryption: Encryption,
+    #[command(flatten)]
     pub(super) at: StoreArgs,
 }
 
@@ -52,7 +55,7 @@ impl Export {
         let format = match self.content.stated_format(&self.file) {
             Some(format) => format,
             None if !kind.is_sql() && !kind.is_key_value() => Format::Backup,
-            None if self.file.extension().is_some() => bail!(
+            None if extension(&self.file).is_some() => bail!(
                 "the ending of {path} is unknown: use .sqlite, .sql, .csv or .backup, or add --format"
             ),
             None if kind.is_sql() => Format::Sqlite,
@@ -69,15 +72,29 @@ impl Export {
         }
         self.check_file()?;
 
-        let scratch = Scratch::new_in(folder_of(&self.file))?;
         let (mut outcome, (details, amount)) = if format == Format::Backup {
             // A backup goes straight to its file, which an older copy from the office then does not replace.
-            let backup =
-                Backup { store: store.clone(), file: self.file.clone(), at: self.at.clone() };
+            let backup = Backup {
+                store: store.clone(),
+                file: self.file.clone(),
+                encryption: self.encryption.clone(),
+                replace: self.replace,
+                at: self.at.clone(),
+            };
             let (outcome, _) = backup.write().await?;
             let entries = entries_of(&outcome, &kind);
             (outcome, entries)
         } else {
+            // Unencrypted data must not touch the disk of an encrypted file.
+            let (scratch, encrypted) = if self.encryption.is_wanted() {
+                let file = self
+                    .encryption
+                    .create(&self.at.node.client()?, &self.file, self.replace)
+                    .await?;
+                (Scratch::new_in(&std::env::temp_dir())?, Some(file))
+            } else {
+                (Scratch::new_in(folder_of(&self.file))?, None)
+            };
             let source = scratch.file("source");
             let draft = scratch.file("export");
             let (received, (count, unit)) = if kind.is_sql() {
@@ -92,7 +109,15 @@ impl Export {
 
             // The disk need not write it any more.
             fs::remove_file(source)?;
-            self.keep(&draft).with_context(|| format!("can't write {path}"))?;
+            let failed = || format!("can't write {path}");
+            match encrypted {
+                Some(mut file) => {
+                    io::copy(&mut File::open(&draft)?, file.input()).with_context(failed)?;
+                    self.check_file()?;
+                    file.finish()?;
+                }
+                None => self.keep(&draft).with_context(failed)?,
+            }
             let outcome = marked(json!({ "store": store }), received.copy.as_ref());
             (outcome, (json!({ format!("{unit}s"): count }), counted(count, unit)))
         };
@@ -114,6 +139,10 @@ impl Export {
         ensure!(
             self.file != Path::new("-"),
             "an export needs a file; to print rows, use: wattle store sql --csv"
+        );
+        ensure!(
+            self.encryption.is_wanted() || self.file.extension().is_none_or(|last| last != "age"),
+            "{path} would not be encrypted: add --encrypt-to KEY, or choose another name"
         );
         if let Ok(other) = self.file.symlink_metadata() {
             ensure!(other.is_file(), "{path} is not a regular file: choose another name");

@@ -7,6 +7,7 @@ pub(super) mod sqlite_file;
 #[cfg(test)]
 mod tests;
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};
 use std::path::Path;
@@ -69,7 +70,7 @@ impl ContentArgs {
 
     /// The format that the flags or the name of the file state.
     pub(super) fn stated_format(&self, path: &Path) -> Option<Format> {
-        let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+        let extension = extension(path).unwrap_or_default().to_ascii_lowercase();
         self.format.or(match extension.to_str() {
             Some("sqlite" | "sqlite3" | "db" | "db3") => Some(Format::Sqlite),
             Some("sql" | "dump") => Some(Format::Sql),
@@ -182,4 +183,12 @@ fn hex(bytes: &[u8]) -> String {
 /// The shortest text that reads as `real`, and not as an integer.
 fn real_text(real: f64) -> String {
     format!("{real:?}").replace("inf", "9e999")
+}
+
+/// The ending that tells the format of a file: `csv` for both `a.csv` and `a.csv.age`.
+pub(super) fn extension(path: &Path) -> Option<&OsStr> {
+    match path.extension()? {
+        last if last == "age" => Path::new(path.file_stem()?).extension(),
+        last => Some(last),
+    }
 }

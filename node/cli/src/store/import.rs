@@ -19,9 +19,10 @@ use super::backup::{Atomicity, Restore, note_inbox};
 use super::bytes;
 use super::databases::KnownDatabases;
 use super::formats::csv::{self, Column, DecimalMark, Style};
-use super::formats::{ContentArgs, Format, dump, entries_of, sqlite_file};
+use super::formats::{ContentArgs, Format, dump, entries_of, extension, sqlite_file};
 use super::scratch::Scratch;
 use super::upload::Upload;
+use crate::age::{Decryption, is_encrypted};
 use crate::data_access::{StoreArgs, spec_of};
 use crate::output::{counted, print_outcome, spinner};
 use crate::site::declared_app;
@@ -39,6 +40,11 @@ pub(crate) struct Import {
     store: ComponentId,
     /// An SQLite file, an SQL dump, CSV, or the backup of a store.
     file: PathBuf,
+    #[command(flatten)]
+    decryption: Decryption,
+    /// The temporary file with the content of an encrypted one.
+    #[arg(skip)]
+    decrypted: Option<PathBuf>,
     #[command(flatten)]
     content: ContentArgs,
     /// Delete the data that the file lacks: that of the database, or with --table the other rows.
@@ -63,8 +69,13 @@ pub(crate) struct Import {
 
 impl Import {
     pub(super) async fn run(mut self) -> Result<()> {
+        let scratch = Scratch::new_in(&std::env::temp_dir())?;
+        if is_encrypted(&self.file) {
+            self.decrypted = Some(self.decrypt(&scratch).with_context(|| self.refusal())?);
+        }
+
         let store = &self.store;
-        let format = self.content.format_of(&self.file).with_context(|| self.refusal())?;
+        let format = self.content.format_of(self.source()).with_context(|| self.refusal())?;
         let app = declared_app(&self.at.node.client()?, store).await?;
         let spec = spec_of(app.as_ref(), store)?;
         self.content.check(format, store, &spec.kind)?;
@@ -81,14 +92,13 @@ impl Import {
             self.content.database = Some(known.choose(self.content.database.as_deref())?);
         }
 
-        let scratch = Scratch::new_in(&std::env::temp_dir())?;
         let converted = scratch.file("import");
         let (details, amount) = match (format, &self.content.table) {
-            (Format::Backup, _) => self.restore(&self.file, spec).await?,
+            (Format::Backup, _) => self.restore(self.source(), spec).await?,
             (Format::Csv, Some(table)) => self.import_rows(table, spec, &converted).await?,
             (Format::Csv, None) => {
                 let keys = csv::keys::read(
-                    &self.file,
+                    self.source(),
                     self.style(),
                     store,
                     spec.kind.contract(),
@@ -120,12 +130,30 @@ impl Import {
         )
     }
 
+    /// Decrypts the file into `scratch`, with the ending that tells its format.
+    fn decrypt(&self, scratch: &Scratch) -> Result<PathBuf> {
+        let path =
+            scratch.file("decrypted").with_extension(extension(&self.file).unwrap_or_default());
+        self.decryption.decrypt(
+            &self.file,
+            self.at.node.operator_key(),
+            File::create(&path)?.into(),
+        )?;
+        Ok(path)
+    }
+
+    /// The file to read.
+    fn source(&self) -> &Path {
+        self.decrypted.as_deref().unwrap_or(&self.file)
+    }
+
     /// Restores a backup, and returns the amount as JSON and as text.
     async fn restore(&self, backup: &Path, spec: &ProviderSpec) -> Result<(Value, String)> {
         let restore = Restore {
             file: backup.to_owned(),
             store: self.store.clone(),
             replace: self.replace,
+            decryption: Decryption::default(),
             at: self.at.clone(),
         };
         let why = match &spec.kind {
@@ -170,7 +198,7 @@ impl Import {
             "`{}` has no table `{table}`: correct the name, or create the table in a migration",
             self.store
         );
-        self.check_rows(csv::read(&self.file, self.style(), table, &columns, converted))?;
+        self.check_rows(csv::read(self.source(), self.style(), table, &columns, converted))?;
 
         let Some(DataLine::Imported(rows)) = self.send(converted).await? else {
             bail!("the node has not reported the imported rows")
@@ -217,10 +245,10 @@ impl Import {
     /// Writes the database as the store is to have it to the file `to`, and returns its number of tables.
     fn convert_database(&self, format: Format, spec: &ProviderSpec, to: &Path) -> Result<u64> {
         if format == Format::Sql {
-            dump::read(&self.file, to)?;
+            dump::read(self.source(), to)?;
         } else {
             let _spinner = spinner("reading the file");
-            sqlite_file::read(&self.file, to)?;
+            sqlite_file::read(self.source(), to)?;
         }
 
         let database = sqlite_file::open(to)?;

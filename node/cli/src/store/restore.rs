@@ -23,6 +23,7 @@ pub(crate) use self::status::{OpenRestores, unfinished, unprotected};
 pub(crate) use self::switch::stopped;
 use super::backup;
 use super::moment::Moment;
+use crate::age::Decryption;
 use crate::data_access::StoreArgs;
 use crate::site::SiteArgs;
 use crate::units::{SECONDS, duration};
@@ -47,6 +48,8 @@ pub(crate) struct Restore {
     /// With a file: delete the data that the store has. By default, such a store is refused.
     #[arg(long, conflicts_with_all = ["before_version", "moment", "undo"])]
     replace: bool,
+    #[command(flatten)]
+    decryption: Decryption,
     /// Restore the data from before this version's migrations, withdraw them, and revert the app. This includes the app's
     /// other stores that were migrated since.
     #[arg(long, value_name = "N")]
@@ -94,8 +97,8 @@ struct PointRestore {
 impl Restore {
     pub(super) async fn run(self) -> Result<()> {
         if let Some(store) = self.into {
-            let Self { first: file, replace, at, .. } = self;
-            return backup::Restore { file, store, replace, at }.run().await;
+            let Self { first: file, replace, decryption, at, .. } = self;
+            return backup::Restore { file, store, replace, decryption, at }.run().await;
         }
         let command = PointRestore::new(self).await?;
         match (command.args.before_version, command.args.moment) {

@@ -12,12 +12,12 @@ use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS};
 use wattle_node_providers::backends::{DatabaseFormat, FileSnapshot, StoreFile};
 use wattle_node_storage::state::{BlobSnapshot, Database, DatabaseSnapshot, ProviderFiles};
 
-use super::OnProgress;
 use super::files::{self, unless_missing};
 use super::folder::Folder;
 use super::kind::{DATABASE, Kind, node_of_key};
 use super::marker::{Manifest, Marker};
 use super::owner::Owner;
+use super::{BEFORE_ENCRYPTION, OnProgress};
 use crate::replica_files::{mismatched_replicas, unsound_copies};
 
 /// Number of names in the path of the folder of a backend's database: `providers/APP/PROVIDER/DATABASE`.
@@ -89,7 +89,11 @@ fn open_target(data_dir: &DataDir, to: &Path) -> Result<Folder> {
     data_dir::make_private_folder(to).with_context(|| format!("can't create {}", to.display()))?;
     let to = to.canonicalize()?;
     let providers = data_dir.providers().canonicalize().unwrap_or_else(|_| data_dir.providers());
-    if [data_dir.root(), &providers].iter().any(|own| to.starts_with(own) || own.starts_with(&to)) {
+    if to != data_dir.root().join(BEFORE_ENCRYPTION)
+        && [data_dir.root(), &providers]
+            .iter()
+            .any(|own| to.starts_with(own) || own.starts_with(&to))
+    {
         bail!("the data folder can't be copied into itself: name a folder elsewhere");
     }
     Folder::for_writing(&to)

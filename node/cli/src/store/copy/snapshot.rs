@@ -78,7 +78,7 @@ impl<'a> SnapshotCopy<'a> {
         let scratch = Scratch::new_in(&std::env::temp_dir())?;
         let file = scratch.file("snapshot");
 
-        let backup = Backup { store: from.clone(), file: file.clone(), at: self.source };
+        let backup = Backup::new(from.clone(), file.clone(), self.source);
         let (taken, _) = backup.write().await.context("nothing was copied")?;
         ensure!(
             taken.get("office_copy").is_none(),
@@ -86,7 +86,13 @@ impl<'a> SnapshotCopy<'a> {
              backup` and `wattle store restore`"
         );
 
-        let restore = Restore { file, store: to.clone(), replace: *delete, at: self.destination };
+        let restore = Restore {
+            file,
+            store: to.clone(),
+            replace: *delete,
+            decryption: Default::default(),
+            at: self.destination,
+        };
         let (restored, _) = restore.fill_noting(false, |_| ()).await?;
 
         let count = |name| restored.get(name).and_then(Value::as_u64).unwrap_or_default();
