@@ -97,6 +97,14 @@ pub fn sign(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, ArtifactError
     assemble(&signed(found, rest, key)?, rest)
 }
 
+/// Like [`sign`], but puts the signature first. A component is declared with the first of its signers that may sign it.
+pub fn sign_first(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, ArtifactError> {
+    let (found, rest) = split(component)?;
+    let mut section = signed(found, rest, key)?;
+    section.signatures.rotate_right(1);
+    assemble(&section, rest)
+}
+
 /// Signs `component` and returns only the signatures, for a separate file ("detached" in the tool conventions).
 pub fn sign_detached(component: &[u8], key: &SigningKey) -> Result<Vec<u8>, ArtifactError> {
     let (found, rest) = split(component)?;

@@ -99,6 +99,13 @@ impl TestMesh {
         key
     }
 
+    /// Runs the words of `line` against `node`, in the mesh's folder.
+    pub async fn run(&self, node: &TestNode, line: &str) -> command::Answer {
+        let mut command = node.command(line.split(' '));
+        command.current_dir(self.folder());
+        command::run(command).await
+    }
+
     /// The guest `name` signed by that publisher, in the mesh's folder. Nodes get its compiled code if an earlier test has
     /// left it. A test that needs a compilation signs with [`Publisher::sign`].
     pub async fn signed(&self, name: &str) -> PathBuf {

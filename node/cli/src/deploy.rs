@@ -45,7 +45,7 @@ pub(super) struct Deploy {
     /// Skip the build, and deploy the existing files.
     #[arg(long)]
     no_build: bool,
-    /// The private key that signs the components, instead of your own.
+    /// The private key that signs, instead of your own. It also signs the files that have a signature already.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     #[command(flatten)]
@@ -83,9 +83,11 @@ impl Deploy {
                 build::build(part).await??;
             }
         }
-        let app =
-            SignedApp::read(&project.manifest, |is_built, file| signed(is_built, file, &key))?
-                .declared_by(self.command());
+        let sign = |is_built_here, file| match self.key {
+            Some(_) => signed_again(is_built_here, file, &key),
+            None => signed(is_built_here, file, &key),
+        };
+        let app = SignedApp::read(&project.manifest, sign)?.declared_by(self.command());
         let name = app.manifest().app.clone();
         let declared = versions::in_force(&client, &name).await?;
         let plan = Plan::new(declared.as_ref(), app.manifest(), &app.code());
@@ -169,10 +171,23 @@ pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>)
 /// Signs a component, unless it is built elsewhere and already signed. A module for WASI preview 1 is converted first.
 pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
     if is_built_here || is_unsigned(&file)? {
-        Ok(artifact::sign(&sign::component_of(&file)?, key)?)
+        Ok(artifact::sign_first(&sign::component_of(&file)?, key)?)
     } else {
         Ok(file)
     }
+}
+
+/// Signs any file, so that it no longer depends on the keys that have signed it before.
+pub(super) fn signed_again(
+    is_built_here: bool,
+    file: Vec<u8>,
+    key: &SigningKey,
+) -> Result<Vec<u8>> {
+    // A new signature would hide that the file was changed after its publisher had signed it.
+    if !is_built_here && !is_unsigned(&file)? {
+        artifact::verify(&file, &artifact::signers(&file)?)?;
+    }
+    signed(true, file, key)
 }
 
 /// Whether a component or a module has no signature.

@@ -233,6 +233,10 @@ impl PlanVerb {
     fn read(&self, path: &Path, as_deploy: bool) -> Result<(SignedApp, bool)> {
         let has_signed = Cell::new(false);
         let app = SignedApp::read(path, |is_built_here, file| {
+            if self.key.is_some() {
+                has_signed.set(true);
+                return deploy::signed_again(is_built_here, file, &self.signing_key()?);
+            }
             if (is_built_here && as_deploy) || deploy::is_unsigned(&file)? {
                 has_signed.set(true);
                 return deploy::signed(true, file, &self.signing_key()?);

@@ -1,12 +1,15 @@
 //! `wattle access revoke`.
 
+mod exposure;
+mod preview;
+mod publisher;
 pub(crate) mod replacement;
+pub(crate) mod safeguards;
 pub(crate) mod stores;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 use clap::Args;
 use futures::TryStreamExt as _;
 use serde_json::json;
@@ -19,8 +22,11 @@ use wattle_node_api::{
     StoreState,
 };
 
+use self::preview::{Confirmation, Preview};
+use self::safeguards::Safeguards;
 use self::stores::Holdings;
 use super::NodeArgs;
+use super::deploy::{confirm, is_interactive};
 use super::operator::{Signer, prints, put};
 use super::output::{notes, print_outcome, shown};
 use super::questions::Asker;
@@ -29,6 +35,8 @@ use super::questions::Asker;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Permanently revoke the key of a node, invitation, publisher or operator. Its owner needs a new key to return.
+///
+/// It shows what stops, and the stores and secrets that a node has.
 #[derive(Args)]
 pub(super) struct Revoke {
     /// A node's name, short id or id; invite:…, publisher:… or operator:…; or renewer/NODE, to revoke only its right
@@ -38,7 +46,8 @@ pub(super) struct Revoke {
     /// The reason, for other operators.
     #[arg(long, default_value = "")]
     reason: String,
-    /// Retain nothing that it signed, because the key was compromised earlier.
+    /// Retain nothing that it signed, because the key was compromised earlier. An admin's hardening of the mesh and
+    /// bindings of labels are shown, and signed again.
     #[arg(long)]
     keep_nothing: bool,
     /// Revoke only this key of a node, not its previous keys. Use this if a thief rotated the key of a node that
@@ -49,6 +58,12 @@ pub(super) struct Revoke {
     /// `--keep-nothing` implies this.
     #[arg(long)]
     abandon_stores: bool,
+    /// Show the consequences, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Don't ask. In a hardened mesh, a script needs this to revoke a publisher that apps still need.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     signer: Signer,
     #[command(flatten)]
@@ -57,44 +72,48 @@ pub(super) struct Revoke {
 
 impl Revoke {
     pub(super) async fn run(self) -> Result<()> {
-        let signer = self.signer.read(&self.node)?;
+        let signer = if self.dry_run { None } else { Some(self.signer.read(&self.node)?) };
         let client = self.node.client()?;
         let (revoked, name) = self.resolve(&client).await?;
-        let lost = match revoked {
-            Revoked::Node(node) => self.check_stores(&client, node).await?,
-            _ => Vec::new(),
+        let subjects = self.subjects(&client, revoked).await?;
+        let safeguards = match subjects.first() {
+            Some(Revoked::Admin(key)) if self.keep_nothing => {
+                Safeguards::of(&client, *key.as_bytes()).await?
+            }
+            _ => Safeguards::default(),
         };
-        let mut all = vec![revoked];
-        if let Revoked::Operator(key) = revoked {
-            // One key may be both.
-            let known: OperatorsReply = client.get("/v1/operators").await?;
-            let text = key.to_string();
-            let is = |role| known.operators.iter().any(|one| one.key == text && one.role == role);
-            if is("admin") {
-                all.insert(0, Revoked::Admin(key));
-            }
-            if is("admin") && !is("operator") && !is("viewer") {
-                all.truncate(1);
-            }
+
+        let mut preview = self.preview(&client, revoked, &safeguards).await?;
+        let mut lost = Vec::new();
+        if let Revoked::Node(node) = revoked {
+            let holdings = Holdings::of(&client, node).await?;
+            lost = self.check_stores(&client, node, &holdings).await?;
+            let listed = preview.add_node(&client, node, &node_keys(&subjects), &holdings).await;
+            self.tolerate(listed, &mut preview)?;
         }
-        let stays = async |what: Revoked| prints(&client, &what.to_string()).await;
-        if let Revoked::Node(_) = revoked
-            && !self.only_this_key
-        {
-            // Anyone with the node's disk also has its old keys. Nothing else would keep those out, since their
-            // successor is no longer valid.
-            let former = stays(revoked).await?.former;
-            all.splice(0..0, former.into_iter().rev().map(Revoked::Node));
-        }
-        let mut retained = BTreeSet::new();
-        for what in all {
+
+        let Some(signer) = signer else {
+            let outcome =
+                json!({ "would_revoke": revoked.to_string(), "effects": preview, "notes": lost });
+            let afterwards: Vec<String> =
+                lost.iter().map(|note| format!("afterwards, {note}")).collect();
+            let text =
+                format!("would revoke {revoked}{name}\n{}{}", preview.text(), notes(&afterwards));
+            return print_outcome(self.node.json, &outcome, &text);
+        };
+        let was_shown = self.ask(&preview)?;
+
+        let mut retained = safeguards.fingerprints()?;
+        for what in subjects {
             if !self.keep_nothing {
-                retained = stays(what).await?.retained;
+                retained = prints(&client, &what.to_string()).await?.retained;
             }
             let revocation = Revocation { reason: self.reason.clone(), retained: retained.clone() };
             let body = RecordBody::Revocation(revocation);
             put(&client, &signer, RecordKey::Revocation(what), body).await?;
         }
+        safeguards.sign_again(&client, &signer).await?;
+
         let stays = match (revoked, retained.len()) {
             (Revoked::Publisher(_), _) => String::new(),
             (Revoked::Invitation(_), count) => format!("; {count} members that it admitted stay"),
@@ -103,17 +122,112 @@ impl Revoke {
             }
             (_, count) => format!("; {count} records that it had signed stay"),
         };
-        let outcome =
-            json!({ "revoked": revoked.to_string(), "retained": retained.len(), "notes": lost });
+        let outcome = json!({
+            "revoked": revoked.to_string(),
+            "retained": retained.len(),
+            "effects": preview,
+            "notes": lost,
+        });
+        let effects = if was_shown { String::new() } else { preview.text() };
         print_outcome(
             self.node.json,
             &outcome,
-            &format!("revoked {revoked}{name}{stays}\n{}", notes(&lost)),
+            &format!("revoked {revoked}{name}{stays}\n{effects}{}", notes(&lost)),
         )?;
         if !self.node.json {
             eprintln!("wattle: if someone else has this key, see: wattle help stolen-key");
         }
         Ok(())
+    }
+
+    /// The revocations that together shut `revoked` out, in the order in which they are signed.
+    async fn subjects(&self, client: &Client, revoked: Revoked) -> Result<Vec<Revoked>> {
+        let mut all = vec![revoked];
+        match revoked {
+            Revoked::Operator(key) => {
+                // One key may be both.
+                let known: OperatorsReply = client.get("/v1/operators").await?;
+                let text = key.to_string();
+                let is =
+                    |role| known.operators.iter().any(|one| one.key == text && one.role == role);
+                if is("admin") {
+                    all.insert(0, Revoked::Admin(key));
+                }
+                if is("admin") && !is("operator") && !is("viewer") {
+                    all.truncate(1);
+                }
+            }
+            Revoked::Node(node) if !self.only_this_key => {
+                // Anyone with the node's disk also has its old keys. Nothing else would keep those out, since their
+                // successor is no longer valid.
+                let former = prints(client, &node.to_string()).await?.former;
+                all.splice(0..0, former.into_iter().rev().map(Revoked::Node));
+            }
+            _ => {}
+        }
+        Ok(all)
+    }
+
+    /// The consequences for the things that the key has signed.
+    async fn preview(
+        &self,
+        client: &Client,
+        revoked: Revoked,
+        safeguards: &Safeguards,
+    ) -> Result<Preview> {
+        let mut preview =
+            Preview { signed_again: safeguards.descriptions().to_vec(), ..Preview::default() };
+        if !preview.signed_again.is_empty() {
+            preview.confirmation = Confirmation::AtTerminal;
+        }
+        if let Revoked::Publisher(key) = revoked {
+            preview.add_publisher(client, key).await?;
+        }
+
+        if self.keep_nothing {
+            let listed = match revoked {
+                Revoked::Operator(key) | Revoked::Admin(key) => {
+                    preview.add_declarations(client, *key.as_bytes()).await
+                }
+                Revoked::Node(node) => preview.add_declarations(client, *node.as_bytes()).await,
+                Revoked::Invitation(key) => preview.add_invited(client, key).await,
+                Revoked::Publisher(_) | Revoked::Renewer(_) => Ok(()),
+            };
+            self.tolerate(listed, &mut preview)?;
+        }
+        Ok(preview)
+    }
+
+    /// Turns the failure of a list into a note, since it must not keep a thief in the mesh.
+    fn tolerate(&self, listed: Result<()>, preview: &mut Preview) -> Result<()> {
+        match listed {
+            Err(error) if !self.dry_run => {
+                preview
+                    .advice
+                    .push(format!("the list of the consequences is incomplete: {error:#}"));
+                Ok(())
+            }
+            listed => listed,
+        }
+    }
+
+    /// Gets the consent that `preview` needs, and returns whether it was shown for that.
+    fn ask(&self, preview: &Preview) -> Result<bool> {
+        let is_needed = match preview.confirmation {
+            Confirmation::Unneeded => false,
+            Confirmation::AtTerminal => is_interactive(),
+            Confirmation::Always => true,
+        };
+        if self.yes || !is_needed {
+            return Ok(false);
+        }
+
+        eprint!("{}", preview.text());
+        ensure!(
+            is_interactive(),
+            "apps still need this key, so nothing was revoked; to stop them, add --yes"
+        );
+        confirm().map(|()| true)
     }
 
     /// The key that the operator means, and the name to show after it if that was used. A revocation is permanent, so no
@@ -133,15 +247,20 @@ impl Revoke {
     }
 
     /// Refuses to strand stores that could still be saved, and returns notes about the stores that are lost with `node`.
-    async fn check_stores(&self, client: &Client, node: NodeId) -> Result<Vec<String>> {
+    async fn check_stores(
+        &self,
+        client: &Client,
+        node: NodeId,
+        holdings: &Holdings,
+    ) -> Result<Vec<String>> {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let holdings = Holdings::of(client, node).await?;
         let is_urgent = self.abandon_stores || self.keep_nothing;
         let on_disk = if is_urgent { None } else { self.stores_on(&nodes, node).await? };
         if let Some(objection) = holdings.objection().filter(|_| on_disk.is_some()) {
-            bail!(objection);
+            ensure!(self.dry_run, objection);
+            eprintln!("wattle: this would be refused: {objection}");
         }
-        if !is_urgent {
+        if !is_urgent && !self.yes && !self.dry_run {
             holdings.confirm_loss()?;
         }
         let unused = on_disk.into_iter().flatten();
@@ -178,4 +297,13 @@ impl Revoke {
             }
         })
     }
+}
+
+/// The ids of the nodes among `subjects`.
+fn node_keys(subjects: &[Revoked]) -> Vec<NodeId> {
+    let id = |subject: &Revoked| match subject {
+        Revoked::Node(node) => Some(*node),
+        _ => None,
+    };
+    subjects.iter().filter_map(id).collect()
 }

@@ -27,6 +27,7 @@ use super::NodeArgs;
 use super::operator::{prints, put};
 use super::output::{print_outcome, rfc3339};
 use super::units::{ValueError, lifetime};
+use crate::revoke::safeguards::Safeguards;
 use crate::user_keys::usual_mesh_key;
 
 /// Replace the mesh's key.
@@ -64,6 +65,7 @@ impl Rotate {
         let known: OperatorsReply = client.get("/v1/operators").await?;
         // Only the node's owner may read these, so request them before anything is created.
         let certificates: CertificatesReply = client.get("/v1/papers").await?;
+        let safeguards = Safeguards::of(&client, old.key().public()).await?;
         let (new, rotation) = match begun {
             Some(begun) if known.authority == public(begun.key()) => (begun, None),
             Some(begun) if known.authority == former => (begun, Some(self.written()?)),
@@ -92,8 +94,9 @@ impl Rotate {
                 )
             })?;
         }
+        safeguards.sign_again(&client, new.key()).await?;
         let renewers = delegate(&client, &new, &known).await?;
-        self.report(&new, given, renewers, &missed)?;
+        self.report(&new, given, renewers, safeguards.descriptions(), &missed)?;
         if missed.is_empty() {
             Ok(())
         } else {
@@ -106,6 +109,7 @@ impl Rotate {
         new: &Authority,
         given: usize,
         renewers: usize,
+        signed_again: &[String],
         missed: &[String],
     ) -> Result<()> {
         let until = new.key_rotations().last().map_or(0, |last| last.body.until.0);
@@ -117,8 +121,11 @@ impl Rotate {
             "certificates": given,
             "renewers": renewers,
             "grace_until": until,
+            "signed_again": signed_again,
             "missed": missed,
         });
+        let signed_again: String =
+            signed_again.iter().map(|one| format!("signed again: {one}\n")).collect();
         print_outcome(
             self.node.json,
             &outcome,
@@ -130,7 +137,7 @@ impl Rotate {
                  the old key's signatures for nodes are accepted until {}. A node that joins \
                  with one meanwhile, or is unknown to this node, needs a new certificate before \
                  then: run this again, also on a node of each other site, or: wattle mesh renew \
-                 NODE --key {out}\n",
+                 NODE --key {out}\n{signed_again}",
                 rfc3339(until)
             ),
         )

@@ -2,6 +2,7 @@
 
 mod compiling;
 mod components;
+mod dependents;
 mod fetch;
 mod holders;
 mod migrations;

@@ -73,6 +73,19 @@ impl Holdings {
         &self.replicas
     }
 
+    /// Whether the node has data of `store`, at any site.
+    pub(super) fn includes(&self, store: &ComponentId) -> bool {
+        self.only_copies.iter().any(|(id, _)| id == store)
+            || self.replicas.iter().any(|(instance, _)| instance.store == *store)
+    }
+
+    /// Each store, with the node's part in it.
+    pub(super) fn descriptions(&self) -> Vec<String> {
+        let only = self.only_copies.iter().map(|(store, _)| format!("{store}: the only copy"));
+        only.chain(self.replicas.iter().map(|(instance, _)| format!("{instance}: a replica")))
+            .collect()
+    }
+
     /// The reason not to revoke the node while it runs, with the remedy.
     pub(super) fn objection(&self) -> Option<String> {
         if let Some((first, _)) = self.only_copies.first() {

@@ -62,6 +62,7 @@ mod offline_sites;
 mod operators;
 mod publishers;
 mod questions;
+mod revocation;
 mod secrets;
 mod site_machines;
 mod sites;
@@ -142,6 +143,8 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/v1/operators", get(operators::list).post(operators::accept))
         .route("/v1/publishers", get(publishers::list))
         .route("/v1/publishers/{key}", put(publishers::put).delete(publishers::remove))
+        .route("/v1/publishers/{key}/uses", get(revocation::publisher_uses))
+        .route("/v1/operators/{key}/records", get(revocation::signed_records))
         .route("/v1/offline-sites/{cell}", put(offline_sites::put).delete(offline_sites::remove))
         .route("/v1/artifacts/{digest}", put(artifact))
         .route("/v1/calls", post(call))

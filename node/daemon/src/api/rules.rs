@@ -72,6 +72,7 @@ impl<'a> RouteRule<'a> {
             ("GET", ["nodes" | "traffic" | "transfers" | "survive" | "upgrade" | "bundles"])
             | ("GET", ["apps" | "links" | "config" | "publishers" | "operators" | "stores"])
             | ("GET", ["apps", _, "record"] | ["history" | "secrets", ..])
+            | ("GET", ["publishers", _, "uses"] | ["operators", _, "records"])
             | ("GET", ["sites"] | ["sites", "values" | "hardening"] | ["sites", _, "machines"])
             | ("GET", ["outbox"] | ["outbox", "holders"]) => Self::keyless(Viewer),
 
