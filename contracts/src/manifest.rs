@@ -69,6 +69,8 @@ pub struct Manifest {
     pub subscriptions: Vec<SubscriptionSpec>,
     /// The bridges that carry messages to and from brokers.
     pub bridges: Vec<BridgeSpec>,
+    /// Whether the app keeps its subjects and routes to itself.
+    pub private: bool,
     /// The timers that call components on a schedule.
     pub timers: Vec<TimerSpec>,
     /// The values that it takes from each site.

@@ -5,6 +5,7 @@
 
 mod address;
 mod envelope;
+mod id_owner;
 mod inbox;
 mod outbox_call;
 mod request;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::address::Address;
 pub use self::envelope::{Envelope, FromLog, MessageIds};
+pub use self::id_owner::{IdOwner, OwnerTag};
 pub use self::inbox::{BatchOutcome, InboxEntry, InboxKey, InboxVerdict};
 pub use self::outbox_call::{
     MessageDestination, MessageTime, OutboxError, OutboxPlan, OutboxRequest, OutboxStep,

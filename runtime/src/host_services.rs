@@ -375,6 +375,8 @@ pub struct IncomingMessage {
     pub id: Option<MessageId>,
     /// The cell in which it was published, if that is known.
     pub site: Option<String>,
+    /// The app through whose provider it was published.
+    pub app: Option<String>,
     /// The entry that commits with the handler's statements, if its subscription has an inbox.
     pub inbox: Option<InboxEntry>,
     /// The slot for the reply, if the message is a request.

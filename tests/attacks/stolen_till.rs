@@ -1,6 +1,7 @@
 //! A member of one site that holds a valid key, and acts in the name of other sites below the command line.
 
 mod labels;
+mod messages;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

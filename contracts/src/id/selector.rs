@@ -70,6 +70,13 @@ impl LabelSelector {
         self.0.get(key)
     }
 
+    /// Allows only those values of `key` that `other` allows too.
+    pub fn narrow_like(&mut self, key: &str, other: &Self) {
+        let Some(theirs) = other.values(key) else { return };
+        let both = self.values(key).map_or_else(|| theirs.clone(), |own| own & theirs);
+        self.0.insert(key.into(), both);
+    }
+
     /// Whether a node could meet both selectors.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.0.iter().all(|(key, own)| other.0.get(key).is_none_or(|all| !all.is_disjoint(own)))

@@ -1,7 +1,7 @@
 //! Subjects of messages, and the patterns by which they are subscribed.
 //!
 //! As in NATS ("Subject-Based Messaging"): a subject is tokens separated by dots; in a pattern,
-//! `*` stands for one token, and `>` at the end for one or more.
+//! `*` stands for one token, and `>` at the end for one or more. In a grant, `{site}` stands for the publisher's site.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -12,6 +12,9 @@ use super::{IdError, shown_as_text, topic_level};
 pub(super) const MAX_LENGTH: usize = 255;
 /// The maximum number of tokens in a subject or pattern.
 pub(super) const MAX_TOKENS: usize = 16;
+
+/// The token of a grant that stands for the id of the publisher's site.
+const SITE: &str = "{site}";
 
 /// The subject of a message: `orders.eu.placed`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,14 +48,31 @@ impl SubjectPattern {
         &self.0
     }
 
-    /// Whether `subject` matches the pattern.
+    /// Whether it has the token `{site}`.
+    pub fn is_site_bound(&self) -> bool {
+        self.0.contains(SITE)
+    }
+
+    /// The pattern with `*` in the place of `{site}`.
+    #[must_use]
+    pub fn for_any_site(&self) -> Self {
+        Self(self.0.replace(SITE, "*").into())
+    }
+
+    /// Whether `subject` matches the pattern for a publisher at the site with the id `site`.
+    pub fn matches_at(&self, subject: &Subject, site: &str) -> bool {
+        let mut pairs = self.0.split('.').zip(subject.0.split('.'));
+        self.matches(subject) && pairs.all(|(wanted, token)| wanted != SITE || token == site)
+    }
+
+    /// Whether `subject` matches the pattern, at any site.
     pub fn matches(&self, subject: &Subject) -> bool {
         self.matches_tokens(subject.0.split('.'))
     }
 
     /// The pattern of the subjects that match both patterns, if there are any.
     pub fn intersection(&self, other: &Self) -> Option<Self> {
-        pattern_intersection(&self.0, &other.0)?.parse().ok()
+        pattern_intersection(&self.for_any_site().0, &other.for_any_site().0)?.parse().ok()
     }
 
     /// Whether each of its subjects matches one of `others`.
@@ -73,7 +93,7 @@ impl SubjectPattern {
             match (wanted.next(), tokens.next()) {
                 (None, None) => return true,
                 (Some(">"), Some(_)) => return true,
-                (Some("*"), Some(_)) => {}
+                (Some("*" | SITE), Some(_)) => {}
                 (Some(one), Some(other)) if one == other => {}
                 _ => return false,
             }
@@ -82,7 +102,7 @@ impl SubjectPattern {
 
     /// The first token, unless it is a wildcard.
     pub fn first_token(&self) -> Option<&str> {
-        self.0.split('.').next().filter(|token| !matches!(*token, "*" | ">"))
+        self.0.split('.').next().filter(|token| !matches!(*token, "*" | ">" | SITE))
     }
 }
 
@@ -151,7 +171,7 @@ fn check_pattern(text: &str) -> Result<(), String> {
     while let Some(token) = tokens.next() {
         match token {
             ">" if tokens.peek().is_some() => return Err("`>` is allowed only at the end".into()),
-            "*" | ">" => {}
+            "*" | ">" | SITE => {}
             _ => check_token(token)?,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::messaging::patterns;
+use super::messaging::unbound_patterns;
 use super::parse::{Names, listed, parsed};
 use super::position::ManifestError;
 use super::raw::{RawBridge, RawManifest};
@@ -72,7 +72,7 @@ fn bridge(names: &Names<'_>, raw: &RawBridge) -> Result<BridgeSpec, ManifestErro
         (None, None) => return wrong(raw.subjects.span()),
     };
     let provider = broker(names, named)?;
-    Ok(BridgeSpec { provider, direction, subjects: patterns(names.at, &raw.subjects)? })
+    Ok(BridgeSpec { provider, direction, subjects: unbound_patterns(names.at, &raw.subjects)? })
 }
 
 /// The name of the queue for messages that bridges carry to `provider`.

@@ -1,13 +1,16 @@
 //! Parses messaging providers and subscriptions.
 
+use std::collections::BTreeMap;
+
+use super::ManifestProvider;
 use super::bridge::broker;
 use super::parse::{Names, parsed};
 use super::position::{ManifestError, Text};
 use super::raw::{RawManifest, RawProvider};
 use super::retries;
 use super::spanned::Spanned;
-use crate::id::{ContractId, LocalName, SubjectPattern};
-use crate::record::{ProviderKind, SubscriptionSpec};
+use crate::id::{CellName, ContractId, LocalName, SubjectPattern};
+use crate::record::{LinkSpec, ProviderKind, SubscriptionSpec};
 
 /// The maximum number of patterns in one subscription or provider.
 const MAX_PATTERNS: usize = 100;
@@ -56,7 +59,7 @@ pub(super) fn subscriptions(
             );
             return Err(at.error(place.span(), message));
         }
-        let subjects = patterns(at, &raw_subscription.subjects)?;
+        let subjects = unbound_patterns(at, &raw_subscription.subjects)?;
         let from = raw_subscription.from.as_ref();
         let provider = from.map(|from| broker(names, from)).transpose()?;
         let inbox = raw_subscription.inbox.as_ref().map(|name| parsed(at, name)).transpose()?;
@@ -69,7 +72,56 @@ pub(super) fn subscriptions(
     Ok(all)
 }
 
-pub(super) fn patterns(
+/// Checks that `{site}` appears only where the receiver can verify it.
+pub(super) fn check_site_bound(
+    at: Text<'_>,
+    raw: &RawManifest,
+    providers: &BTreeMap<LocalName, ManifestProvider>,
+    links: &[LinkSpec],
+) -> Result<(), ManifestError> {
+    for (raw, link) in raw.link.iter().zip(links) {
+        if let Some(subjects) = raw.subjects.as_ref().filter(|_| !providers.contains_key(&link.to))
+        {
+            unbound_patterns(at, subjects)?;
+        }
+    }
+
+    for (name, provider) in &raw.provider {
+        let Some(outbox) = &provider.outbox else { continue };
+        let name: LocalName = parsed(at, name)?;
+        let store: LocalName = parsed(at, outbox)?;
+
+        let provided = providers.get(&name).into_iter().flat_map(|it| it.kind.subjects());
+        let linked = links.iter().filter(|link| link.to == name);
+        let mut subjects = provided.chain(linked.flat_map(|link| &link.options.grant.subjects));
+        let per = providers.get(&store).and_then(|it| it.per.as_deref());
+        if per != Some(CellName::LABEL) && subjects.any(SubjectPattern::is_site_bound) {
+            let message = format!(
+                "`{name}` has subjects with `{{site}}`, and a row of a shared database does not prove \
+                 its site: give `{store}` per = \"cell\", or write `*` for `{{site}}`"
+            );
+            return Err(at.error(outbox.span(), message));
+        }
+    }
+    Ok(())
+}
+
+/// Parses subjects that may not have `{site}`.
+pub(super) fn unbound_patterns(
+    at: Text<'_>,
+    raw: &Spanned<Vec<Spanned<String>>>,
+) -> Result<Vec<SubjectPattern>, ManifestError> {
+    let all = patterns(at, raw)?;
+    let Some(bound) = all.iter().find(|pattern| pattern.is_site_bound()) else { return Ok(all) };
+
+    let message = format!(
+        "`{{site}}` is only for the subjects of a provider, or of a link to one: write `{}` here",
+        bound.for_any_site()
+    );
+    Err(at.error(raw.span(), message))
+}
+
+fn patterns(
     at: Text<'_>,
     raw: &Spanned<Vec<Spanned<String>>>,
 ) -> Result<Vec<SubjectPattern>, ManifestError> {

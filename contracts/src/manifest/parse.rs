@@ -67,6 +67,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
     let subscriptions = messaging::subscriptions(&names, &raw)?;
     super::followers::check(&names, &raw)?;
     super::exactly_once::check(&names, &raw, &links, &subscriptions)?;
+    messaging::check_site_bound(at, &raw, &providers, &links)?;
     let bridges = bridge::bridges(&names, &raw, &subscriptions)?;
     let timers = timer::timers(&names, &raw)?;
     let update = update::policy(at, &raw, &http)?;
@@ -85,6 +86,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
         http,
         subscriptions,
         bridges,
+        private: raw.private,
         timers,
         site: Default::default(),
         update,

@@ -21,6 +21,9 @@ pub(super) type RawSelector = BTreeMap<Text, Spanned<toml::Value>>;
 pub(super) struct RawManifest {
     /// The app's name: lower-case letters, digits and `-`.
     pub(super) app: Text,
+    /// Keeps other apps from using the subjects of this app's providers, and from declaring routes that overlap its own.
+    #[serde(default)]
+    pub(super) private: bool,
     /// The values that each site supplies, by name. `{ from_site = "NAME" }` uses one.
     #[serde(default)]
     pub(super) site: BTreeMap<Text, RawSiteValue>,

@@ -51,6 +51,9 @@ impl Display for Manifest {
 impl Manifest {
     fn write(&self, out: &mut String) -> fmt::Result {
         writeln!(out, "app = {}", quoted(self.app.as_str()))?;
+        if self.private {
+            writeln!(out, "private = true")?;
+        }
         site::write(out, &self.site)?;
         for (name, component) in &self.components {
             writeln!(out, "\n[component.{name}]")?;
@@ -509,6 +512,7 @@ mod tests {
                     inbox: None,
                     retries: Retries { max_backoff_millis: Some(millis / 2), ..Retries::default() },
                 }],
+                private: true,
                 bridges: [BridgeDirection::Out, BridgeDirection::In]
                     .map(|direction| BridgeSpec {
                         provider: name("broker"),

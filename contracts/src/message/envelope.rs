@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::stamp::{ENVELOPE, MAGIC};
 use super::{Group, MessageId};
-use crate::id::{CellName, NodeId};
+use crate::id::{AppName, CellName, NodeId};
 use crate::wire;
 
-/// What the sender of a message knows about the receiver's progress.
+/// The origin of a message as its sender claims it, and the sender's knowledge of the receiver's progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// All messages of the delivery's publisher and group from this sequence up to this message are settled. It lets the
@@ -18,6 +18,10 @@ pub struct Envelope {
     pub settled_from: Option<u64>,
     /// Set for a message from a log.
     pub log: Option<FromLog>,
+    /// The app of the provider through which it was published.
+    pub app: Option<AppName>,
+    /// The node that has published it, if it came in a bundle and was then retried as a message of the sender.
+    pub published_by: Option<NodeId>,
 }
 
 /// The part of an envelope for a message from a log.
@@ -111,7 +115,7 @@ mod tests {
         };
         assert!(log.after.iter().eq(ids));
 
-        let envelope = Envelope { settled_from: Some(5), log: Some(log) };
+        let envelope = Envelope { settled_from: Some(5), log: Some(log), ..Envelope::default() };
         let wrapped = envelope.wrap(b"tea".to_vec());
         let (seven, eight) = ("07".repeat(32), "08".repeat(32));
         let golden =

@@ -3,7 +3,8 @@
 //! A delivery numbers its messages by the node that holds them, which changes in a failover. The stable id therefore
 //! travels in front of the body.
 
-use super::{Group, MessageId};
+use super::id_owner::ON_NODE;
+use super::{Group, IdOwner, MessageId, OwnerTag};
 use crate::id::{ComponentId, Digest, NodeId};
 use crate::trust::UnixMillis;
 use crate::wire;
@@ -20,9 +21,6 @@ const FORMER_GROUPS: u8 = 4;
 
 /// The bit of a floor that carries [`Stamp::is_again`]. No sequence has it, and a node of 0.3 ignores a floor above the sequence.
 const AGAIN: u64 = 1 << 63;
-
-/// The beginning of the publisher of a row on a node's disk. That of a database's row is a hash, so no app can choose it.
-const ON_NODE: &[u8] = b"node log";
 
 /// The identity of a durable message, as its handler and its inbox see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +39,8 @@ pub struct Stamp {
 impl Stamp {
     /// The publisher of the rows that `provider` has on `node`. An inbox follows them apart from the node's other messages.
     pub fn publisher_on_node(node: NodeId, provider: &ComponentId) -> NodeId {
-        let mut bytes = *Digest::of(format!("{node} {provider}").as_bytes()).as_bytes();
-        bytes.iter_mut().zip(ON_NODE).for_each(|(byte, fixed)| *byte = *fixed);
-        NodeId::from_bytes(bytes)
+        let unique = *Digest::of(format!("{node} {provider}").as_bytes()).as_bytes();
+        IdOwner::NodeLog(OwnerTag::of_node(node)).publisher(unique)
     }
 
     /// The id that publishers and handlers see, if `node` has sent the message. It names that node, unless it is from a database.

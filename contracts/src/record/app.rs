@@ -32,6 +32,9 @@ pub struct App {
     /// The bridges that carry messages to and from brokers. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
     pub bridges: Vec<BridgeSpec>,
+    /// Whether it keeps its subjects and routes to itself. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::in_text")]
+    pub private: bool,
     /// The timers that call its components. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
     pub timers: Vec<TimerSpec>,
@@ -271,6 +274,14 @@ impl ProviderKind {
         self.contract() == MESSAGING
     }
 
+    /// The mesh's own subjects that may be published through it.
+    pub fn subjects(&self) -> &[SubjectPattern] {
+        match self {
+            Self::Messaging { subjects } => subjects,
+            _ => &[],
+        }
+    }
+
     /// Whether it provides `wattle:messaging` on a broker outside of the mesh.
     pub fn is_broker(&self) -> bool {
         matches!(self, Self::Backend(backend) if !backend.is_embedded()) && self.is_messaging()
@@ -353,10 +364,18 @@ impl App {
             http: Vec::new(),
             subscriptions: Vec::new(),
             bridges: Vec::new(),
+            private: false,
             timers: Vec::new(),
             site: SiteInputs::default(),
             update: None,
         }
+    }
+
+    /// Whether a provider or a link binds a subject to the publisher's site.
+    pub(super) fn binds_subjects(&self) -> bool {
+        let provided = self.providers.values().flat_map(|spec| spec.kind.subjects());
+        let linked = self.links.iter().flat_map(|link| &link.options.grant.subjects);
+        provided.chain(linked).any(SubjectPattern::is_site_bound)
     }
 
     /// A copy of the app without its update, and so without the previous version.

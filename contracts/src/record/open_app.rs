@@ -43,6 +43,8 @@ struct OpenApp {
     subscriptions: Vec<SubscriptionSpec>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     bridges: Vec<BridgeSpec>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    private: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     timers: Vec<TimerSpec>,
     #[serde(default, skip_serializing_if = "SiteInputs::is_empty")]
@@ -222,6 +224,8 @@ impl App {
             || self.subscriptions.iter().any(|spec| !spec.retries.is_empty())
             || self.uses_messaging_0_2()
             || self.http.iter().any(|route| !route.origins.is_empty())
+            || self.private
+            || self.binds_subjects()
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
             || self.update.as_ref().is_some_and(|update| update.policy.window.is_some())
     }
@@ -301,6 +305,7 @@ impl From<App> for OpenApp {
             http,
             subscriptions,
             bridges,
+            private,
             timers,
             site,
             update,
@@ -317,6 +322,7 @@ impl From<App> for OpenApp {
             http,
             subscriptions,
             bridges,
+            private,
             timers,
             site,
             update,
@@ -347,6 +353,7 @@ impl TryFrom<OpenApp> for App {
             http,
             subscriptions,
             bridges,
+            private,
             timers,
             site,
             update,
@@ -369,6 +376,7 @@ impl TryFrom<OpenApp> for App {
             http,
             subscriptions,
             bridges,
+            private,
             timers,
             site,
             update,

@@ -87,6 +87,21 @@ impl<'a> PathPattern<'a> {
         ranks.chain([last]).collect::<Vec<_>>()
     }
 
+    /// Whether some path matches both.
+    pub fn overlaps(self, other: Self) -> bool {
+        let mut own = self.segments();
+        let mut theirs = other.segments();
+        loop {
+            match (own.next(), theirs.next()) {
+                (None, None) => return true,
+                (None, Some(_)) => return self.has_wildcard,
+                (Some(_), None) => return other.has_wildcard,
+                (Some(Segment::Text(a)), Some(Segment::Text(b))) if a != b => return false,
+                (Some(_), Some(_)) => {}
+            }
+        }
+    }
+
     /// Whether both match the same paths.
     pub fn is_equivalent(self, other: Self) -> bool {
         let text = |segment| if let Segment::Text(text) = segment { Some(text) } else { None };

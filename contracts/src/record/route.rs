@@ -84,6 +84,14 @@ impl HttpRoute {
         earlier.find(|other| other.component != self.component)
     }
 
+    /// Whether some request matches both routes, on a gateway that could serve both.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let hosts = self.host.as_deref().zip(other.host.as_deref());
+        hosts.is_none_or(|(own, theirs)| is_host(own, theirs) || is_host(theirs, own))
+            && self.paths().overlaps(other.paths())
+            && self.on.overlaps(&other.on)
+    }
+
     /// Whether it is for the same requests as another one, on a gateway that could serve both.
     pub fn is_same_as(&self, other: &Self) -> bool {
         let host = |route: &Self| route.host.as_deref().map(str::to_ascii_lowercase);

@@ -45,6 +45,8 @@ pub enum Reason<'a> {
     OtherInbox,
     /// A node refuses a delivery because the group does not take its subject. The group precedes it, and the subject follows.
     NotSubscribed,
+    /// A node refuses a message because its records don't bear out its origin.
+    Unverified,
     /// A store fails because its data is damaged.
     Damaged,
     /// A write is refused, or has failed, because the node's disk is full. The operating system's own error, at the end of
@@ -112,6 +114,7 @@ impl fmt::Display for Reason<'_> {
             Self::InboxBehind => f.write_str("the inbox lacks earlier messages: "),
             Self::OtherInbox => f.write_str("the subscriber has another inbox: "),
             Self::NotSubscribed => f.write_str(" is not known here to subscribe to "),
+            Self::Unverified => f.write_str("the message is refused: "),
             Self::Damaged => f.write_str("damaged: "),
             Self::DiskFull => f.write_str("the node's disk is nearly full: "),
             Self::BackendFull => f.write_str("no room: "),
@@ -164,6 +167,7 @@ impl Reason<'_> {
             | Self::Late
             | Self::InboxBehind
             | Self::OtherInbox
+            | Self::Unverified
             | Self::Damaged
             | Self::BackendFull
             | Self::NoQuorum

@@ -54,7 +54,8 @@ fn subject(pattern: &str, subject: &str) {
     };
     let wanted_tokens: Vec<&str> = pattern.split('.').collect();
     let tokens: Vec<&str> = subject.split('.').collect();
-    let one = |(wanted, token): (&&str, &&str)| *wanted == "*" || wanted == token;
+    let one =
+        |(wanted, token): (&&str, &&str)| matches!(*wanted, "*" | "{site}") || wanted == token;
     let expected = match wanted_tokens.split_last() {
         Some((&">", first)) => tokens.len() > first.len() && first.iter().zip(&tokens).all(one),
         _ => tokens.len() == wanted_tokens.len() && wanted_tokens.iter().zip(&tokens).all(one),

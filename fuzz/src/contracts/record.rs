@@ -144,6 +144,7 @@ fn app() -> App {
             retries: Default::default(),
         }],
         bridges: Vec::new(),
+        private: false,
         timers: Vec::new(),
         site: Default::default(),
         update: None,

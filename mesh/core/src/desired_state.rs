@@ -3,6 +3,7 @@
 
 mod closed;
 mod elected;
+mod messages;
 mod offline;
 mod replaced_links;
 mod settings;
@@ -10,7 +11,7 @@ mod updates;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{
@@ -25,7 +26,9 @@ use wattle_contracts::record::{
 use crate::homes::{ElectedStore, HomeDirectory, HomeDirectoryBuilder};
 use crate::links::{Import, ImportTarget, Links};
 use crate::offline::OfflineSites;
+use crate::outbox::MessageGrants;
 use crate::publishers::Publishers;
+use crate::reservations::Reservations;
 use crate::rollout::InForce;
 use crate::roster::{ClosedSites, SiteTitles};
 use crate::routes::Routes;
@@ -56,6 +59,9 @@ pub struct DesiredState {
     site_titles: SiteTitles,
     hardening: Option<Hardening>,
     routes: Routes,
+    reservations: Reservations,
+    /// Built for the first message.
+    message_grants: OnceLock<MessageGrants>,
     /// The apps whose record also holds a previous version.
     updates: BTreeMap<AppName, Arc<AppUpdate>>,
     /// Both versions of the apps whose nodes don't all run the same one.
@@ -145,9 +151,11 @@ impl DesiredState {
         let mut deletions = Deletions::default();
         let mut followed = BTreeMap::new();
         let mut unlocalized = BTreeMap::new();
+        let mut declarations = Vec::new();
         for record in records {
             let version = record.version;
             if let Some(app) = record.app() {
+                declarations.push(record);
                 deletions.extend(record.preceding_deletions().iter().cloned());
                 let mut app = match in_force(app) {
                     Some(in_force) => {
@@ -209,7 +217,9 @@ impl DesiredState {
         for (app, _) in apps.values_mut() {
             settings.lay_over(app);
         }
+        let reservations = Reservations::new(declarations);
         let routes = Routes::new(apps.values().map(|(app, version)| (app, *version)));
+        let routes = routes.within(&reservations);
         let publishers = Publishers::new(publishers);
         let versions = updates.iter().filter_map(|(name, update)| {
             let (_, version) = apps.get(name)?;
@@ -232,6 +242,8 @@ impl DesiredState {
             site_titles,
             hardening,
             routes,
+            reservations,
+            message_grants: OnceLock::new(),
             updates,
             other_versions,
             replaced,
@@ -262,18 +274,21 @@ impl DesiredState {
         changed.extend(mixed.map(|(name, _)| name.clone()));
         let is_read =
             |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));
-        let mut preceding = Vec::new();
+        let mut declarations: Vec<&Record> = Vec::new();
         let records = records
             .into_iter()
-            .inspect(|record| preceding.extend_from_slice(record.preceding_deletions()));
+            .inspect(|record| declarations.extend(record.app().map(|_| *record)));
         let mut read = Self::of_node(self.me, records.filter(is_read), &self.labels, in_force);
-        read.deletions.extend(preceding);
+        read.deletions.extend(declarations.iter().flat_map(|it| it.preceding_deletions()).cloned());
+        let reservations = Reservations::new(declarations);
 
         let apps = with_replaced(&self.apps, |name| changed.contains(name), read.apps);
         let links = self.links.with_replaced(&changed, read.links);
         let is_changed = |id: &ComponentId| changed.contains(&id.app);
         Self {
-            routes: Routes::new(apps.values().map(|(app, version)| (&**app, *version))),
+            routes: Routes::new(apps.values().map(|(app, version)| (&**app, *version)))
+                .within(&reservations),
+            reservations,
             replaced: self.replaced.next((&self.links, &links), is_changed, now),
             settings: self.settings.with_replaced(&changed, read.settings),
             updates: with_replaced(&self.updates, |name| changed.contains(name), read.updates),

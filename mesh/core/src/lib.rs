@@ -51,6 +51,7 @@ pub mod records;
 pub mod redial;
 pub mod renewal;
 pub mod replicator;
+pub mod reservations;
 pub mod restores;
 pub mod rights;
 pub mod rollout;

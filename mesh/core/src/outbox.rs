@@ -46,6 +46,7 @@ mod limits;
 mod log;
 mod outbox_call;
 mod parked;
+mod provenance;
 mod queue;
 mod reach;
 mod refused;
@@ -70,8 +71,8 @@ use wattle_contracts::trust::UnixMillis;
 
 pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
 pub use self::call::{
-    CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, QUESTION_TIMEOUT, WRAPPED_DELIVERY_FUNCTION,
-    call_header,
+    CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, LiveFunction, MessageCall, QUESTION_TIMEOUT,
+    WRAPPED_DELIVERY_FUNCTION, call_header,
 };
 pub use self::carried::{
     Batch, BatchError, CarriedMessage, Draft, Gap, Intake, IntakeProblem, OnBehalf, Origin,
@@ -91,11 +92,15 @@ pub use self::log::{
     Accepted, Bodies, BodyQuery, CopiedMessage, Inquiry, LogContext, LogEntries, LogId, LogName,
     LogOutput, LogSession, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply, NodeTask,
     NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements, Ticket,
-    create_log_tables, fit_log_holdings, has_row, log_stores, logged_providers, outcome_query,
-    read_outcome, relayed_log_holdings, unanswered_groups,
+    create_log_tables, fit_log_holdings, has_row, is_log_question, log_stores, logged_providers,
+    outcome_query, read_outcome, relayed_log_holdings, unanswered_groups,
 };
 pub use self::outbox_call::{
     OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,
+};
+pub(crate) use self::provenance::check_privacy;
+pub use self::provenance::{
+    MessageGrants, MessagePeer, OriginCheck, OriginClaim, OriginRefusal, Provenance,
 };
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};

@@ -8,6 +8,7 @@ use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector, Labe
 use wattle_contracts::record::{App, HttpRoute, Version};
 
 pub use self::internal::InternalRoute;
+use crate::reservations::Reservations;
 
 /// Every HTTP route with the component that answers it, the most exact first.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +40,12 @@ impl Routes {
             Reverse((route.exactness(), *version, !route.on.is_empty()))
         });
         Self(routes.into_iter().map(|(_, entry)| entry).collect())
+    }
+
+    /// Leaves out the routes that conflict with a private app.
+    pub(crate) fn within(mut self, reservations: &Reservations) -> Self {
+        self.0.retain(|entry| reservations.allows_route(&entry.component.app, &entry.route));
+        self
     }
 
     /// The component that answers a request for `path` at `host`, on some gateway.

@@ -11,6 +11,7 @@ mod counts;
 mod drain;
 mod live;
 mod logs;
+mod origins;
 mod reach;
 mod receive;
 mod request;
@@ -34,9 +35,9 @@ use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::message::{Group, MAX_BODY, MessageId};
 use wattle_mesh_core::outbox::{
-    Accepted, AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, NewMessage,
-    Outbox, OutboxTime, ParkedMessage, PublishedFrom, SitePublishError, StoredMessage,
-    Subscriptions, WRAPPED_DELIVERY_FUNCTION, call_header,
+    Accepted, AgeClock, CONTRACT, Config, Full, GroupStatus, Inbox, MessageCall, NewMessage,
+    OriginRefusal, Outbox, OutboxTime, ParkedMessage, PublishedFrom, SitePublishError,
+    StoredMessage, Subscriptions, call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -48,6 +49,7 @@ use self::drain::DeliveryTracker;
 use self::live::LiveSlots;
 pub use self::live::NotTaken;
 pub use self::logs::{LogError, LogHost, LogState, LogStep, OpenLog};
+use self::origins::PeerCache;
 use self::sites::SiteTracker;
 pub use self::store::{
     DeliveredMessage, KeptMessage, MessageHandler, MessageStore, StoredMessages,
@@ -89,6 +91,7 @@ struct Inner {
     /// can be changed without a copy.
     subscriptions: RwLock<(Weak<RecordSnapshot>, Arc<Subscriptions>)>,
     sites: SiteTracker,
+    peers: Arc<PeerCache>,
     wake: Notify,
     logs_changed: watch::Sender<()>,
     /// Whether a local subscriber has started or stopped since the last step.
@@ -122,6 +125,9 @@ pub enum MeshPublishError {
     /// It would miss a site that it is meant for.
     #[error(transparent)]
     Site(#[from] SitePublishError),
+    /// Its receivers would refuse it from this node.
+    #[error(transparent)]
+    Origin(#[from] OriginRefusal),
     /// The message could not be written to disk.
     #[error("failed to store the message: {0}")]
     Disk(StoreError),
@@ -179,6 +185,7 @@ impl Messenger {
             stream_writes: tokio::sync::Mutex::default(),
             subscriptions: RwLock::new((Arc::downgrade(&records), Arc::new(subscriptions))),
             sites: SiteTracker::load(stored.sites.as_deref()),
+            peers: Arc::default(),
             wake: Notify::new(),
             logs_changed: watch::Sender::default(),
             has_new_handlers: AtomicBool::new(false),
@@ -390,18 +397,17 @@ impl Messenger {
         header: &CallHeader,
         payload: Bytes,
     ) -> Result<Bytes, CallError> {
-        match header.route.function.as_str() {
-            DELIVERY_FUNCTION | WRAPPED_DELIVERY_FUNCTION => {
-                self.serve_delivery(from, header, &payload).await
+        match MessageCall::of(&header.route.function) {
+            Some(MessageCall::Delivery) => self.serve_delivery(from, header, &payload).await,
+            Some(MessageCall::Live(function)) => {
+                let message = self.accept_live(from, &function, header, &payload)?;
+                if function.is_request {
+                    return self.serve_request(header, message).await;
+                }
+                self.handle_live(&header.route.target, message).await.map(|()| Bytes::new())
             }
-            function if let Some(site) = live::site_in(function, live::FUNCTION) => {
-                self.serve_live(header.origin(from), site.as_ref(), header, &payload).await
-            }
-            function if let Some(site) = live::site_in(function, request::FUNCTION) => {
-                self.serve_request(header.origin(from), site.as_ref(), header, &payload).await
-            }
-            other => {
-                let message = format!("unknown messaging function `{other}`");
+            None => {
+                let message = format!("unknown messaging function `{}`", header.route.function);
                 Err(CallError::new(ErrorKind::NotLinked, message))
             }
         }

@@ -10,10 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::call::{CallError, CallHeader, CallProof, ErrorKind, Relay, Source};
+use wattle_contracts::call::{
+    CallError, CallHeader, CallProof, CallRoute, ErrorKind, Relay, Source,
+};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire::WireError;
+use wattle_mesh_core::outbox::MessageCall;
 use wattle_mesh_core::routing::relay::{RelayGuard, RelayRefusal, check_next};
 use wattle_mesh_core::routing::replay_window::Taken;
 
@@ -73,7 +76,7 @@ impl Relays {
 
     /// Signs a call of this node that goes through another one.
     pub(super) fn prove(&self, header: &mut CallHeader, payload: &[u8]) -> Result<(), WireError> {
-        let Some(relay) = header.relay.as_mut().filter(|_| signs(&header.route.source)) else {
+        let Some(relay) = header.relay.as_mut().filter(|_| signs(&header.route)) else {
             return Ok(());
         };
         let at = self.clock.now();
@@ -89,7 +92,7 @@ impl Relays {
         header: &CallHeader,
         payload: &[u8],
     ) -> Result<(), CallError> {
-        let for_me = |relay: &&Relay| relay.to == self.node && signs(&header.route.source);
+        let for_me = |relay: &&Relay| relay.to == self.node && signs(&header.route);
         let Some(relay) = header.relay.as_deref().filter(for_me) else { return Ok(()) };
         let Some(caller) = relay.path.first() else { return Ok(()) };
         let refuse = |why: &str| {
@@ -147,9 +150,10 @@ impl Relays {
     }
 }
 
-/// Whether relayed calls from `source` are signed. Messages carry their own signature.
-fn signs(source: &Source) -> bool {
-    *source != Source::Messages
+/// Whether relayed calls of `route` are signed.
+fn signs(route: &CallRoute) -> bool {
+    route.source != Source::Messages
+        || MessageCall::of(&route.function).is_some_and(|call| call.has_call_proof())
 }
 
 /// Counts a call as being relayed until it is dropped.

@@ -79,6 +79,7 @@ pub fn app(
         http: manifest.http.clone(),
         subscriptions: manifest.subscriptions.clone(),
         bridges: manifest.bridges.clone(),
+        private: manifest.private,
         timers: manifest.timers.clone(),
         site: manifest.site.clone(),
         update: None,

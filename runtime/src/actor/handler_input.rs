@@ -45,6 +45,8 @@ pub(super) struct Delivery {
     pub(super) reply_to: Option<String>,
     /// The id of the site at which it was published.
     pub(super) site: Option<String>,
+    /// The app through whose provider it was published.
+    pub(super) app: Option<String>,
 }
 
 /// A firing for the handler of Spin's cron trigger.
@@ -90,8 +92,8 @@ impl<P: ComponentNamedList + Lower + 'static> HandlerInput for P {
 
 impl HandlerInput for Delivery {
     async fn pass_to(self, callee: Callee<'_>) -> Handled {
-        let Self { interface, message, reply_to, site } = self;
-        let current = CurrentMessage { site, rejection: None };
+        let Self { interface, message, reply_to, site, app } = self;
+        let current = CurrentMessage { site, app, rejection: None };
         *State::of(callee.store.data_mut())?.current_message() = Some(Box::new(current));
         match interface {
             MessageInterface::Wattle => callee.call((message,)).await,

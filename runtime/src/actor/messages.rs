@@ -67,12 +67,12 @@ impl Actor {
         inbox: Option<Arc<InboxTransaction>>,
     ) -> Result<(), CallError> {
         let (interface, export) = self.message_handler()?;
-        let IncomingMessage { subject, body, id, site, reply, .. } = message;
+        let IncomingMessage { subject, body, id, site, app, reply, .. } = message;
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
         let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
         let message =
-            Delivery { interface, message: Message { subject, body, id }, reply_to, site };
+            Delivery { interface, message: Message { subject, body, id }, reply_to, site, app };
 
         let prepare = |state: &mut State| {
             *state.reply_slot() = reply.map(Box::new);

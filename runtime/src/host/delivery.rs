@@ -11,6 +11,8 @@ use crate::state::State;
 pub(crate) struct CurrentMessage {
     /// The id of the site at which it was published.
     pub(crate) site: Option<String>,
+    /// The app through whose provider it was published.
+    pub(crate) app: Option<String>,
     /// The reason for which the handler has first rejected it.
     pub(crate) rejection: Option<String>,
 }
@@ -25,6 +27,12 @@ impl delivery::Host for StoreData {
         state.count_host_call();
         let site = state.current_message().as_ref().and_then(|message| message.site.clone());
         Ok(site.map(|id| state.actor().host_services.reply_address(id)))
+    }
+
+    fn origin_app(&mut self) -> wasmtime::Result<Option<String>> {
+        let state = State::of(self)?;
+        state.count_host_call();
+        Ok(state.current_message().as_ref().and_then(|message| message.app.clone()))
     }
 
     fn reject(&mut self, reason: String) -> wasmtime::Result<Result<(), delivery::Error>> {

@@ -45,6 +45,7 @@ fn message(subject: &str, body: &str) -> IncomingMessage {
         body: body.into(),
         id: None,
         site: None,
+        app: None,
         inbox: None,
         reply: None,
     }

@@ -16,6 +16,7 @@ fn message() -> IncomingMessage {
         body: b"tea".to_vec(),
         id: Some(id),
         site: None,
+        app: None,
         inbox: None,
         reply: None,
     }

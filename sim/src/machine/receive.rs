@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
-use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, MeshId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, Envelope, MessageId, Stamp};
 use wattle_mesh_core::outbox::{
-    Conditions, Handling, Inbox, Next, SendOutcome, Sending, check_delivery, inbox_entry,
-    is_from_publisher,
+    Conditions, Handling, Inbox, MessagePeer, Next, OriginCheck, OriginRefusal, Provenance,
+    SendOutcome, Sending, check_delivery, inbox_entry, is_from_publisher,
 };
+use wattle_mesh_core::rights::Rights;
 
 use super::frame::ResponseBody;
 use super::{Behaviour, Cx, Effect, Machine, Then, Wake};
@@ -34,6 +35,8 @@ struct ActiveDelivery {
     component: ComponentId,
     answers: Whom,
     handling: Handling,
+    /// The origin of each message, by sequence.
+    origins: BTreeMap<u64, Provenance>,
     /// The event for each message that is a row of a log, once it is acknowledged.
     rows: Vec<Option<SimEvent>>,
     /// The messages that the component has now.
@@ -120,13 +123,40 @@ impl Machine {
         self.handle_all(component, delivery, Whom::Own(Box::new(sending)), cx);
     }
 
+    fn verify_origins(
+        &self,
+        delivery: &mut Delivery,
+        target: &ComponentId,
+    ) -> Result<BTreeMap<u64, Provenance>, OriginRefusal> {
+        let none = Rights::new(MeshId::from_bytes([0; 32]));
+        let rights =
+            self.replicator.records().and_then(|records| records.rights()).unwrap_or(&none);
+        let peer = |node| {
+            let labels = self.node.labels(node);
+            Arc::new(MessagePeer::new(rights, node, Some((CellName::of(labels), labels))))
+        };
+
+        let check = OriginCheck {
+            desired: &self.desired,
+            rights,
+            router: self.message_router(),
+            peer: &peer,
+        };
+        check.verify_delivery(delivery, target)
+    }
+
     fn handle_all(
         &mut self,
         component: ComponentId,
-        delivery: Delivery,
+        mut delivery: Delivery,
         answers: Whom,
         cx: &mut Cx<'_>,
     ) {
+        let origins = match self.verify_origins(&mut delivery, &component) {
+            Ok(origins) => origins,
+            Err(refusal) => return self.reply(answers, refusal.into(), cx),
+        };
+
         let rows = delivery.messages.iter().map(|(_, body)| row_event(&delivery, body)).collect();
         let handling = match Handling::begin(cx.now, delivery, &mut self.receiving.inbox) {
             Ok(handling) => handling,
@@ -134,7 +164,7 @@ impl Machine {
         };
         self.receiving.next += 1;
         let id = self.receiving.next;
-        let active = ActiveDelivery { component, answers, handling, rows, batch: None };
+        let active = ActiveDelivery { component, answers, handling, origins, rows, batch: None };
         self.receiving.deliveries.insert(id, active);
         self.begin_next(id, cx);
     }
@@ -161,11 +191,12 @@ impl Machine {
         let open = |(id, body): (MessageId, Vec<u8>)| -> Result<Message, CallError> {
             let (arrival, body) = handling.open(id, body);
             let inbox = inbox_entry(&self.desired, &component, &arrival, cx.wall)?;
-            let site = arrival.log.and_then(|log| log.site);
-            let site = site.unwrap_or_else(|| CellName::of(self.node.labels(id.publisher)));
-            let (subject, site) = (handling.subject().to_string(), Some(site.to_string()));
+            let origin = one.origins.get(&id.sequence).cloned().unwrap_or_default();
+            let site = origin.site.map(|site| site.to_string());
+            let app = origin.app.map(|app| app.to_string());
+            let subject = handling.subject().to_string();
             let id = Some(arrival.stamp.shown_id(id.publisher));
-            Ok(Message { subject, body, id, site, inbox, reply: None })
+            Ok(Message { subject, body, id, site, app, inbox, reply: None })
         };
         let first = match open((message, body)) {
             Ok(first) => first,

@@ -143,6 +143,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         http: manifest.http,
         subscriptions: manifest.subscriptions,
         bridges: manifest.bridges,
+        private: manifest.private,
         timers: manifest.timers,
         site: manifest.site,
         update: None,

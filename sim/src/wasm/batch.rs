@@ -55,6 +55,7 @@ fn copy(message: &Message) -> Message {
         body: message.body.clone(),
         id: message.id,
         site: message.site.clone(),
+        app: message.app.clone(),
         inbox: message.inbox.clone(),
         reply: None,
     }

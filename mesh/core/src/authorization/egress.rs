@@ -6,6 +6,7 @@ use wattle_contracts::record::{AccessRequest, Denial, ProviderKind, Rule};
 use super::Granted;
 use crate::desired_state::{DesiredState, Target};
 use crate::links::{Import, ImportTarget};
+use crate::outbox::check_privacy;
 
 /// A call that a component of this node wants to make.
 pub struct EgressCall<'a> {
@@ -75,20 +76,31 @@ impl<'a> EgressCall<'a> {
         (&'t ComponentId, MessageSink, impl Iterator<Item = Granted<'t>> + use<'a, 't>),
         Denial,
     > {
-        let accepting = |link: &'t ImportTarget| Some((link, sink(desired, &link.to, subject)?));
+        let accepting = |link: &'t ImportTarget| Some((link, sink(desired, link, subject)?));
         let targets: Vec<_> = import.targets().iter().filter_map(accepting).collect();
         let fitting = targets.iter().find(|(link, _)| self.fits(link).is_ok());
         let Some(&(chosen, chosen_sink)) = fitting.or(targets.first()) else {
             let names: Vec<String> =
                 import.targets().iter().map(|link| format!("`{}`", link.to)).collect();
-            let what = format!(
+            let mut what = format!(
                 "{} does not let `{}` publish to `{subject}`; its `subjects` say what may be \
                  published",
                 names.join(", "),
                 self.source,
             );
+            if desired.message_grants().is_site_bound(subject) {
+                what = format!("{what}, and `{{site}}` is `{}` on this node", desired.site_token());
+            }
             return Err(Denial::new(Rule::Subject, what));
         };
+
+        if chosen_sink == MessageSink::Mesh {
+            for app in [&self.source.app, &chosen.to.app] {
+                check_privacy(desired, app, subject)
+                    .map_err(|why| Denial::new(Rule::Subject, why.to_string()))?;
+            }
+        }
+
         // All links to the mesh's own subjects lead to this node's outbox.
         let links = targets.into_iter().filter(move |(link, sink)| {
             link.to == chosen.to || (*sink == MessageSink::Mesh && chosen_sink == MessageSink::Mesh)
@@ -97,14 +109,24 @@ impl<'a> EgressCall<'a> {
     }
 }
 
-/// The kind of receiver that `target` is, if it accepts messages about `subject`.
-fn sink(desired: &DesiredState, target: &ComponentId, subject: &Subject) -> Option<MessageSink> {
-    match desired.target(target).ok()? {
+/// The kind of receiver to which `link` leads, if it accepts messages about `subject` from this node's site.
+fn sink(desired: &DesiredState, link: &ImportTarget, subject: &Subject) -> Option<MessageSink> {
+    let site = desired.site_token();
+
+    // A grant by itself knows no site, and takes `{site}` for any.
+    let mut granted =
+        link.options.grant.subjects.iter().filter(|it| it.matches(subject)).peekable();
+    if granted.peek().is_some() && !granted.any(|pattern| pattern.matches_at(subject, site)) {
+        return None;
+    }
+
+    match desired.target(&link.to).ok()? {
         Target::Component(_) => Some(MessageSink::Component),
         Target::Provider(spec) => match &spec.kind {
-            ProviderKind::Messaging { subjects } => {
-                subjects.iter().any(|pattern| pattern.matches(subject)).then_some(MessageSink::Mesh)
-            }
+            ProviderKind::Messaging { subjects } => subjects
+                .iter()
+                .any(|pattern| pattern.matches_at(subject, site))
+                .then_some(MessageSink::Mesh),
             kind => kind.is_broker().then_some(MessageSink::Broker),
         },
     }

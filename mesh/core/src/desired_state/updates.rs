@@ -114,7 +114,7 @@ impl AppUpdate {
     }
 
     /// The versions whose links and routes other nodes may be using.
-    fn other_versions(&self) -> Vec<App> {
+    pub(super) fn other_versions(&self) -> Vec<App> {
         let is_updating = self.outcome.is_mixed() || !self.fallbacks.is_empty();
         let update = self.update().filter(|_| is_updating);
         let own = update.map(|update| [before(self.tried(), update), self.tried().alone()]);

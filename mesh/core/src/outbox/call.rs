@@ -1,11 +1,12 @@
 //! The calls that carry messages between nodes.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallHeader, CallRoute, Encoding, Source, TraceContext};
-use wattle_contracts::id::{ComponentId, ContractId, NodeId};
-use wattle_contracts::message::{Delivery, Stamp};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, NodeId};
+use wattle_contracts::message::{Delivery, GroupSite, Stamp};
 
 use super::Sending;
 
@@ -19,6 +20,72 @@ pub const WRAPPED_DELIVERY_FUNCTION: &str = "handle-wrapped";
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the reply to a delivery. A handler may take minutes.
 pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(300);
+
+const LIVE_FUNCTION: &str = "handle-live";
+const REQUEST_FUNCTION: &str = "handle-request";
+
+/// The kinds of calls between messengers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MessageCall {
+    /// Durable messages, or the question of a log.
+    Delivery,
+    /// A live message or a request.
+    Live(LiveFunction),
+}
+
+/// The function of a call with a live message or a request. Written `NAME[@[APP]][:LABEL=VALUE]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveFunction {
+    /// Whether the sender waits for a reply.
+    pub is_request: bool,
+    /// Whether it has the `@`, which needs 0.4 at both ends. Only then is a relayed call signed.
+    pub has_origin: bool,
+    /// The app through whose provider the message was published.
+    pub app: Option<AppName>,
+    /// The site of a per-site subscriber.
+    pub site: Option<GroupSite>,
+}
+
+impl MessageCall {
+    /// The kind of a call of `function`.
+    pub fn of(function: &str) -> Option<Self> {
+        if matches!(function, DELIVERY_FUNCTION | WRAPPED_DELIVERY_FUNCTION) {
+            return Some(Self::Delivery);
+        }
+
+        let (rest, site) = match function.split_once(':') {
+            Some((rest, site)) => (rest, Some(site.parse().ok()?)),
+            None => (function, None),
+        };
+        let (name, app) = match rest.split_once('@') {
+            Some((name, "")) => (name, None),
+            Some((name, app)) => (name, Some(app.parse().ok()?)),
+            None => (rest, None),
+        };
+        let is_request = name == REQUEST_FUNCTION;
+        let function = LiveFunction { is_request, has_origin: name != rest, app, site };
+        (is_request || name == LIVE_FUNCTION).then_some(Self::Live(function))
+    }
+
+    /// Whether a relayed call of this kind has its caller's signature in its header.
+    pub fn has_call_proof(&self) -> bool {
+        match self {
+            // Its payload is signed.
+            Self::Delivery => false,
+            Self::Live(function) => function.has_origin,
+        }
+    }
+}
+
+impl fmt::Display for LiveFunction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_request { REQUEST_FUNCTION } else { LIVE_FUNCTION })?;
+        if self.has_origin {
+            write!(f, "@{}", self.app.as_ref().map_or("", AppName::as_str))?;
+        }
+        self.site.as_ref().map_or(Ok(()), |site| write!(f, ":{site}"))
+    }
+}
 
 /// The header of a call that brings messages for `target`. Their contract is [`CONTRACT`].
 pub fn call_header(

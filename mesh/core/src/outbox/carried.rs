@@ -18,6 +18,7 @@ mod given_up;
 mod packing;
 mod position;
 mod recall;
+mod senders;
 mod taking;
 mod withheld;
 
@@ -26,7 +27,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::{AppName, CellName, NodeId};
 use wattle_contracts::message::{Group, GroupSite, MessageId};
 use wattle_contracts::record::Retries;
 use wattle_contracts::wire;
@@ -42,7 +43,7 @@ use self::taking::Taking;
 pub use self::taking::{Intake, IntakeProblem};
 use self::withheld::Runs;
 pub use self::withheld::Withheld;
-use super::{Action, Epoch, Outbox, OutboxTime, Reach, SequenceMap, Settled};
+use super::{Action, Epoch, Outbox, OutboxTime, Reach, Sending, SequenceMap, Settled};
 use crate::time::Time;
 
 /// Maximum number of streams that a node takes.
@@ -75,7 +76,7 @@ pub struct StreamRow {
     pub value: Option<Vec<u8>>,
 }
 
-/// The identity under which a [`Sending`](super::Sending) of carried messages is delivered.
+/// The identity under which a [`Sending`] of carried messages is delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OnBehalf {
     /// The original id of their publisher.
@@ -395,6 +396,22 @@ impl Outbox {
         self.space.set_crossing(crossing.flat_map(|queue| queue.accounts()));
     }
 
+    /// The app through whose provider the message `sequence` was published, and its publisher if it came in a bundle.
+    pub fn source_of(&self, sequence: u64) -> (Option<AppName>, Option<NodeId>) {
+        let through = self.messages.get(sequence).and_then(|held| self.space.through(held.account));
+        let origin = self.carried.origins.get(sequence);
+        (through.map(|it| it.provider.app), origin.map(|it| it.id.publisher))
+    }
+
+    /// Writes the origin of each message into its envelope.
+    fn claim_origins(&self, sending: &mut Sending) {
+        for (envelope, sequence) in sending.envelopes.iter_mut().zip(&sending.sequences) {
+            let (app, publisher) = self.source_of(*sequence);
+            envelope.app = app;
+            envelope.published_by = publisher.filter(|_| sending.on_behalf.is_none());
+        }
+    }
+
     /// Sends the messages of one queue that are ready.
     pub(super) fn send_queue(
         &mut self,
@@ -441,6 +458,7 @@ impl Outbox {
             if let Action::Deliver(sending) = action
                 && !sending.envelopes.is_empty()
             {
+                self.claim_origins(sending);
                 self.spare_unhandled(sending);
                 self.spare_carried(&key, sending);
                 let from_logs = self.log_envelopes(sending);

@@ -303,7 +303,7 @@ impl Handling {
     }
 
     fn memory(&self, sequence: u64, body: &[u8]) -> Memory {
-        let (Envelope { settled_from, log }, stamped) = Envelope::split(body);
+        let (Envelope { settled_from, log, .. }, stamped) = Envelope::split(body);
         match (log, Stamp::split(stamped).0, settled_from) {
             (Some(log), ..) if log.inbox.is_some() || log.question.is_some() => Memory::InInbox,
             // The sequence of a row changes when its node restarts, and its id does not.

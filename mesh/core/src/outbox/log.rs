@@ -47,7 +47,10 @@ use wattle_contracts::record::App;
 use wattle_contracts::trust::UnixMillis;
 
 use self::carried::IdSet;
-pub use self::carried::{Inquiry, fit_log_holdings, relayed_log_holdings, unanswered_groups};
+pub(super) use self::carried::answered_queue;
+pub use self::carried::{
+    Inquiry, fit_log_holdings, is_log_question, relayed_log_holdings, unanswered_groups,
+};
 use self::catch_up::Probe;
 use self::declared::DeclaredInboxes;
 pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};

@@ -13,7 +13,7 @@ use wattle_contracts::provider::{PublishError, SqlError, SqlReply, SqlStatement}
 use wattle_contracts::record::{AccessRequest, Denial};
 use wattle_contracts::trust::UnixMillis;
 
-use super::transactional::{message_id, open_on, outbox_of, sql_links};
+use super::transactional::{message_id, open_on, outbox_of, owner_suffix, sql_links};
 use super::{
     MessageOrigin, MessageOutcome, OutboxWriter, PublishedFrom, create_log_tables, later,
     outcome_query, read_outcome,
@@ -66,6 +66,8 @@ pub struct PreparedMessage<'r> {
     provider: ComponentId,
     /// The other providers of its app, which have keys of their own.
     other: Vec<LocalName>,
+    /// See [`owner_suffix`].
+    suffix: String,
     place: Place,
 }
 
@@ -161,6 +163,7 @@ impl<'a> OutboxCall<'a> {
             later: None,
             provider,
             other: Vec::new(),
+            suffix: owner_suffix(self.desired, &place.store),
             place,
         }))
     }
@@ -274,15 +277,15 @@ impl<'r> PreparedCall<'r> {
 impl PreparedMessage<'_> {
     /// The statements that store the message.
     pub fn stage(self, writer: &OutboxWriter) -> OutboxPlan {
-        let Self { from, subject, body, later, provider, other, place, .. } = self;
+        let Self { from, subject, body, later, provider, other, suffix, place, .. } = self;
         let (id, statements) = match later {
             Some(when) => {
-                let number = writer.number_scheduled(&place.store, &place.database);
+                let number = writer.number_scheduled(&place.store, &place.database, &suffix);
                 let id = message_id(&place.store.app, &number.0, number.1);
                 (id, later::schedule((&provider, &other), when, number, &from, &subject, body))
             }
             None => {
-                let database = (&place.store, place.database.as_str());
+                let database = (&place.store, place.database.as_str(), suffix.as_str());
                 let (id, insert) = writer.insert(database, &provider, &from, &subject, body);
                 // The query for its outcome needs the log's tables, before the log has written anything.
                 (id, create_log_tables().chain(insert).collect())

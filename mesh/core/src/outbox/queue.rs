@@ -261,7 +261,10 @@ impl Queue {
             }
             DeliveryStop::Busy(why) => {
                 // No log takes a message from a bundle out of this queue, so refused ones must not use up its window.
-                if sending.on_behalf.is_some() && Reason::NotSubscribed.matches(&why) {
+                // The same goes for those that have lost their grant.
+                if (sending.on_behalf.is_some() && Reason::NotSubscribed.matches(&why))
+                    || Reason::Unverified.matches(&why)
+                {
                     self.clear_doubt(&sending.subject);
                 }
                 (why, backoff(failures, config.first_retry, config.last_retry, random))

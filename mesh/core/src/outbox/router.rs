@@ -189,7 +189,7 @@ impl<'a> MessageRouter<'a> {
             }
         }
         for (at, version) in all.versions() {
-            for group in version.recipients(&from.origin, subject) {
+            for group in version.recipients_in(all, &from.origin, subject) {
                 let is_same = |other| all.component(other) == version.component(&group);
                 if declared.iter().any(is_same) {
                     continue;

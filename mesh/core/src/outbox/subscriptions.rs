@@ -18,6 +18,7 @@ use wattle_contracts::record::{
 
 use self::versions::VersionedSubscriptions;
 use super::PublishedThrough;
+use crate::reservations::Reservations;
 use crate::rollout::Outcome;
 use crate::roster::ClosedSites;
 
@@ -41,6 +42,7 @@ pub struct Subscriptions {
     /// The connected sites that may use bundles while their line is down.
     online: BTreeMap<CellName, OfflineSite>,
     pub(super) closed_sites: ClosedSites,
+    reservations: Reservations,
     /// The messaging providers, with the mesh's subjects that may be published through them.
     providers: BTreeMap<ComponentId, (Vec<SubjectPattern>, QueueLimits)>,
     /// All components of the apps, which report the version that they run.
@@ -124,6 +126,7 @@ impl Subscriptions {
         let sites = records().filter_map(OfflineSite::offline_or_online).collect();
         let mut all = Self::with_offline_sites(&apps.collect::<Vec<_>>(), sites);
         records().for_each(|record| all.closed_sites.add(record));
+        all.reservations = Reservations::new(records());
         all
     }
 
@@ -213,6 +216,17 @@ impl Subscriptions {
 
     /// The groups that get a message of `origin` about `subject`, each once, in order.
     pub fn recipients(&self, origin: &MessageOrigin, subject: &Subject) -> Vec<Group> {
+        self.recipients_in(self, origin, subject)
+    }
+
+    /// Like [`Self::recipients`], for one version of an app among `all` declared apps.
+    pub(super) fn recipients_in(
+        &self,
+        all: &Self,
+        origin: &MessageOrigin,
+        subject: &Subject,
+    ) -> Vec<Group> {
+        let may_use = |app: &AppName| all.reservations.withholder(app, subject).is_none();
         let enters = match origin {
             MessageOrigin::Component(provider) => {
                 let outlet = Group::new(provider.app.clone(), provider.name.clone());
@@ -220,17 +234,17 @@ impl Subscriptions {
             }
             MessageOrigin::Broker { provider, is_own: false } => {
                 let mut brought = self.inward.get(provider).into_iter().flatten();
-                brought.any(|pattern| pattern.matches(subject))
+                brought.any(|pattern| pattern.matches(subject)) && may_use(&provider.app)
             }
             MessageOrigin::Mesh | MessageOrigin::Broker { .. } => false,
         };
-        let is_meant = |of: &Side| match (origin, of) {
-            (MessageOrigin::Mesh, Side::Mesh | Side::Bridge) => true,
-            (MessageOrigin::Broker { .. }, Side::Mesh) => enters,
+        let is_meant = |Subscription { of, group, .. }: &Subscription| match (origin, of) {
+            (MessageOrigin::Mesh, Side::Mesh | Side::Bridge) => may_use(&group.app),
+            (MessageOrigin::Broker { .. }, Side::Mesh) => enters && may_use(&group.app),
             (MessageOrigin::Broker { provider, .. }, Side::Broker(of)) => of == provider,
             _ => false,
         };
-        let meant = self.matching(subject).filter(|subscription| is_meant(&subscription.of));
+        let meant = self.matching(subject).filter(|subscription| is_meant(subscription));
         let mut groups: Vec<Group> = meant.map(|subscription| subscription.group.clone()).collect();
         groups.sort_unstable();
         groups.dedup();

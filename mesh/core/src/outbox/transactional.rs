@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId, Subject};
-use wattle_contracts::message::{MessageId, Published};
+use wattle_contracts::message::{IdOwner, MessageId, OwnerTag, Published};
 use wattle_contracts::provider::{SqlStatement, SqlValue};
 
 use super::PublishedFrom;
@@ -19,7 +19,7 @@ const INSERT: &str = "INSERT INTO wattle_outbox (writer, sequence, provider, sit
      VALUES ($1, $2, $3, $4, $5, $6)";
 
 /// Number of hexadecimal digits in the name of a writer.
-pub(super) const WRITER_DIGITS: usize = 24;
+const WRITER_DIGITS: usize = 24;
 
 /// Numbers the messages that one process adds to outboxes.
 ///
@@ -51,20 +51,26 @@ impl OutboxWriter {
         let provider = &from.through.as_ref()?.provider;
         let store = outbox_of(desired, provider)?;
         let (transaction, database) = open_on(desired, (source, databases), &store)?;
-        let (id, statements) = self.insert((&store, database), provider, from, subject, body);
+        let (id, statements) = self.insert(
+            (&store, database, &owner_suffix(desired, &store)),
+            provider,
+            from,
+            subject,
+            body,
+        );
         Some(Published::Staged { id, transaction, statements })
     }
 
     /// Numbers a message of `provider`, and returns the statements that add it to a transaction that is open on `database`.
     pub(super) fn insert(
         &self,
-        (store, database): (&ComponentId, &str),
+        (store, database, suffix): (&ComponentId, &str, &str),
         provider: &ComponentId,
         from: &PublishedFrom,
         subject: &Subject,
         body: &[u8],
     ) -> (MessageId, Vec<SqlStatement>) {
-        let writer = self.name(store, database);
+        let writer = self.name(store, database) + suffix;
         let sequence = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let id = message_id(&store.app, &writer, sequence);
         let row = vec![
@@ -82,9 +88,14 @@ impl OutboxWriter {
     ///
     /// That writer is another one, since its messages are published in the order of their times. The form of its name tells
     /// the log that an id may come again, as it does after a restore.
-    pub(super) fn number_scheduled(&self, store: &ComponentId, database: &str) -> (String, i64) {
+    pub(super) fn number_scheduled(
+        &self,
+        store: &ComponentId,
+        database: &str,
+        suffix: &str,
+    ) -> (String, i64) {
         let sequence = self.last_scheduled.fetch_add(1, Ordering::Relaxed) + 1;
-        (format!("later-{}", self.name(store, database)), sequence)
+        (format!("later-{}{suffix}", self.name(store, database)), sequence)
     }
 
     /// A floor covers one database, so each has its own writer.
@@ -92,6 +103,24 @@ impl OutboxWriter {
         let table = format!("{} {store} {database}", self.nonce);
         Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect()
     }
+}
+
+/// The end of the names of this node's writers in `store`: `@STORE@SITE` in a hardened mesh, which gives their ids an
+/// [`IdOwner`]. Elsewhere it is empty, since a replica of 0.3 would derive other ids.
+pub(super) fn owner_suffix(desired: &DesiredState, store: &ComponentId) -> String {
+    if desired.hardening().is_none() {
+        return String::new();
+    }
+
+    let per = desired.target(store).ok().and_then(|target| target.per());
+    let site = per.and_then(|label| desired.labels().get(label));
+    format!("@{}@{}", store.name, site.map_or("", String::as_str))
+}
+
+/// Whether an [`OutboxWriter`] has this name, and so never uses a sequence twice.
+pub(super) fn is_node_writer(name: &str) -> bool {
+    let digits = name.split_once('@').map_or(name, |(digits, _)| digits);
+    digits.len() == WRITER_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The statement that creates the table if it is missing.
@@ -124,8 +153,16 @@ pub(super) fn open_on<'d>(
 
 /// The id of a row. An app can write any row, so the hash keeps it from using the ids of another app or of a node.
 pub(super) fn message_id(app: &AppName, writer: &str, sequence: i64) -> MessageId {
-    let publisher = Digest::of(format!("outbox {app} {writer}").as_bytes());
-    let publisher = NodeId::from_bytes(*publisher.as_bytes());
+    let unique = *Digest::of(format!("outbox {app} {writer}").as_bytes()).as_bytes();
+    let suffix =
+        writer.split_once('@').filter(|_| is_node_writer(writer.trim_start_matches("later-")));
+    let publisher = match suffix.and_then(|(_, suffix)| suffix.split_once('@')) {
+        Some((store, site)) => {
+            let store = OwnerTag::of_name(&format!("{app}/{store}"));
+            IdOwner::Store { store, site: OwnerTag::of_name(site) }.publisher(unique)
+        }
+        None => NodeId::from_bytes(unique),
+    };
     MessageId { publisher, sequence: sequence.unsigned_abs() }
 }
 

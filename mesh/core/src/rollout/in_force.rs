@@ -254,6 +254,7 @@ impl InForce {
                 has_new_wiring(&one.component)
             }),
             bridges: if leads { new.bridges.clone() } else { old.bridges.clone() },
+            private: new.private,
             timers,
             site: SiteInputs {
                 unserved: &new.site.unserved | &old.site.unserved,

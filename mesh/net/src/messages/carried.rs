@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout};
-use wattle_contracts::bundle::Holding;
+use wattle_contracts::bundle::{CargoKind, Holding};
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::CellName;
 use wattle_contracts::message::{Group, Stamp};
 use wattle_contracts::wire::WireError;
@@ -71,7 +72,7 @@ impl Messenger {
         theirs: &[Holding],
     ) -> Result<Vec<(String, Vec<u8>)>, CarryError> {
         // An answer that is heard later would end the round of these questions.
-        self.confirm(theirs).await?;
+        self.confirm(site, theirs).await?;
         let reach = self.reach();
         Ok(self.outbox().0.log_questions(site, &reach))
     }
@@ -141,7 +142,8 @@ impl Messenger {
         one_way: Option<Duration>,
     ) -> Result<BoxStream<'static, Result<(usize, Vec<u8>), CarryError>>, CarryError> {
         // This node may have been away when the inventory came.
-        self.confirm(theirs).await?;
+        let theirs = &self.believed(site, theirs);
+        self.confirm(site, theirs).await?;
         let (mesh, mut actions) = (&self.inner.mesh, Vec::new());
         let packing = {
             let (me, reach) = (mesh.first(self.me()), self.reach());
@@ -179,7 +181,9 @@ impl Messenger {
     /// Checks a frame that came on the route of `site`, and queues its new messages. They are on disk when this returns.
     pub async fn take(&self, site: &CellName, frame: &[u8]) -> Result<TakenMessages, CarryError> {
         let mut batch = Batch::read(frame)?;
-        batch.check(&self.inner.mesh.rights())?;
+        let rights = self.inner.mesh.rights();
+        batch.check(&rights)?;
+        batch.check_route(site, &rights, self.reach().router())?;
         let taken = self.time();
         let intake = {
             let reach = self.reach();
@@ -209,8 +213,34 @@ impl Messenger {
         Ok(TakenMessages { count, problems })
     }
 
+    /// Those of `theirs`, the holdings of the other end of the route of `site`, that it has a right to state.
+    pub fn believed(&self, site: &CellName, theirs: &[Holding]) -> Vec<Holding> {
+        let rights = self.inner.mesh.rights();
+        let reach = self.reach();
+        let (believed, foreign): (Vec<&Holding>, Vec<&Holding>) = {
+            let outbox = &self.outbox().0;
+            let of_messages = theirs.iter().filter(|one| one.kind == CargoKind::MESSAGES);
+            of_messages.partition(|one| outbox.believes(one, site, &rights, reach.router()))
+        };
+
+        if let Some(first) = foreign.first() {
+            let why = format!(
+                "a bundle of `{site}` confirms messages whose subscriber is not there (rule: site)"
+            );
+            let error = CallError::new(ErrorKind::NotAllowed, why);
+            self.inner.handler.note_refused(
+                first.node,
+                &CallError::truncate(first.name.clone()),
+                &error,
+            );
+        }
+        believed.into_iter().cloned().collect()
+    }
+
     /// Settles the messages that the holdings of the other end confirm. That is on disk when this returns.
-    pub async fn confirm(&self, theirs: &[Holding]) -> Result<(), CarryError> {
+    pub async fn confirm(&self, site: &CellName, theirs: &[Holding]) -> Result<(), CarryError> {
+        let theirs = &self.believed(site, theirs);
+
         // A log that has just been opened must first tie its rows to their copies, or it would miss their results.
         self.await_logs_across_gaps().await;
         let mut actions = Vec::new();

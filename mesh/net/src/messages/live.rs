@@ -10,14 +10,15 @@ use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Group, GroupSite, LiveMessage};
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::{PublishedFrom, is_within_share};
+use wattle_mesh_core::outbox::{
+    LiveFunction, OriginClaim, OriginRefusal, Provenance, PublishedFrom, Reach as _,
+    is_within_share,
+};
 
 use super::counts::one_more;
+use super::reach::ReachNow;
 use super::{DeliveredMessage, MAX_LIVE_MESSAGES, MeshPublishError, Messenger, check_size};
 
-/// The function name of calls that carry live messages. `:LABEL=VALUE` follows it in those for
-/// a per-site subscriber.
-pub(super) const FUNCTION: &str = "handle-live";
 /// Timeout for delivering and handling a live message.
 pub(super) const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -78,31 +79,24 @@ impl Drop for LiveSlot {
 /// A live message that all its recipients share. It is encoded when the first of them needs that.
 pub(super) struct SharedMessage {
     pub(super) message: LiveMessage,
+    /// The app through whose provider it was published.
+    app: Option<AppName>,
     encoded: OnceLock<Result<Bytes, CallError>>,
     pub(super) trace: TraceContext,
 }
 
 impl SharedMessage {
     pub(super) fn new(message: LiveMessage, trace: TraceContext) -> Self {
-        Self { message, encoded: OnceLock::new(), trace }
+        Self { message, app: None, encoded: OnceLock::new(), trace }
+    }
+
+    pub(super) fn published(self, from: &PublishedFrom) -> Self {
+        Self { app: from.through.as_ref().map(|through| through.provider.app.clone()), ..self }
     }
 
     pub(super) fn payload(&self) -> Result<Bytes, CallError> {
         let encode = || wire::encode(&self.message).map(Bytes::from).map_err(internal);
         self.encoded.get_or_init(encode).clone()
-    }
-}
-
-/// The function name `base`, followed by the site of `group` if it has one.
-pub(super) fn function_for(group: &Group, base: &str) -> String {
-    group.site.as_ref().map_or(base.into(), |site| format!("{base}:{site}"))
-}
-
-/// The site that [`function_for`] has added to `base`; `None` for any other function.
-pub(super) fn site_in(function: &str, base: &str) -> Option<Option<GroupSite>> {
-    match function.strip_prefix(base)? {
-        "" => Some(None),
-        rest => rest.strip_prefix(':')?.parse().ok().map(Some),
     }
 }
 
@@ -134,7 +128,7 @@ impl Messenger {
         }
         one_more(&self.inner.counters.live_published);
         let message = LiveMessage { subject: subject.clone(), body };
-        let message = Arc::new(SharedMessage::new(message, trace));
+        let message = Arc::new(SharedMessage::new(message, trace).published(from));
         let mut passed = 0;
         for (group, slot) in groups.into_iter().zip(slots) {
             let (Some((node, target)), Some(slot)) = (reach.best(&group), slot) else {
@@ -203,51 +197,69 @@ impl Messenger {
         node: NodeId,
         group: &Group,
         target: &ComponentId,
-        shared @ SharedMessage { message, trace, .. }: &SharedMessage,
+        shared: &SharedMessage,
     ) -> Result<(), CallError> {
         if node == self.me() {
-            self.check_site(group.site.as_ref(), target, message, node)?;
-            return self.handle_live(self.me(), target, message.clone(), *trace).await;
+            return self.handle_live(target, self.accept_own(group, target, shared)?).await;
         }
-        let (payload, function) = (shared.payload()?, function_for(group, FUNCTION));
-        let header = self.header(target, &function, LIVE_MESSAGE_TIMEOUT, *trace);
-        self.inner.mesh.call(node, header, payload, None).await.map(drop)
+
+        let function = self.live_function(node, group, shared).to_string();
+        let header = self.header(target, &function, LIVE_MESSAGE_TIMEOUT, shared.trace);
+        self.inner.mesh.call(node, header, shared.payload()?, None).await.map(drop)
     }
 
-    pub(super) fn check_site(
+    /// The function under which a live message travels to `node`.
+    pub(super) fn live_function(
         &self,
-        site: Option<&GroupSite>,
+        node: NodeId,
+        group: &Group,
+        shared: &SharedMessage,
+    ) -> LiveFunction {
+        LiveFunction {
+            is_request: false,
+            has_origin: self.reach().reads_envelopes(node),
+            app: shared.app.clone(),
+            site: group.site.clone(),
+        }
+    }
+
+    /// Checks a live message of this node for its own instance of `target`.
+    pub(super) fn accept_own(
+        &self,
+        group: &Group,
         target: &ComponentId,
-        message: &LiveMessage,
-        publisher: NodeId,
-    ) -> Result<(), CallError> {
-        let checked = self.reach().router().check_site(site, target, &message.subject, publisher);
-        checked.map_err(|refused| CallError::new(ErrorKind::NotAllowed, refused.to_string()))
+        shared: &SharedMessage,
+    ) -> Result<DeliveredMessage, CallError> {
+        let claim = OriginClaim {
+            sender: self.me(),
+            publisher: self.me(),
+            site: None,
+            app: shared.app.as_ref(),
+            subject: &shared.message.subject,
+            target: Some(target),
+            to: group.site.as_ref(),
+        };
+        let origin = verify(&self.reach(), target, claim)?;
+        Ok(delivered(shared.message.clone(), origin, shared.trace))
     }
 
-    pub(super) async fn serve_live(
-        &self,
-        publisher: NodeId,
-        site: Option<&GroupSite>,
-        header: &CallHeader,
-        payload: &[u8],
-    ) -> Result<Bytes, CallError> {
-        let message = self.accept_live(publisher, site, header, payload)?;
-        self.handle_live(publisher, &header.route.target, message, header.trace).await?;
-        Ok(Bytes::new())
-    }
-
-    /// Decodes a live message from another node, and checks that its target may be given it.
+    /// Decodes a live message that has come `from` another node, and checks that its target may be given it.
     pub(super) fn accept_live(
         &self,
-        publisher: NodeId,
-        site: Option<&GroupSite>,
+        from: NodeId,
+        function: &LiveFunction,
         header: &CallHeader,
         payload: &[u8],
-    ) -> Result<LiveMessage, CallError> {
+    ) -> Result<DeliveredMessage, CallError> {
         let message: LiveMessage = wire::decode(payload).map_err(internal)?;
         let target = &header.route.target;
-        self.check_site(site, target, &message, publisher)?;
+        let publisher = header.origin(from);
+
+        // A relay passes on whichever path it is given, so not even a central one vouches for it.
+        if !function.has_origin && publisher != from && self.inner.mesh.rights().is_hardened() {
+            return Err(OriginRefusal::Carrier { sender: from, publisher }.into());
+        }
+
         // Any member can send this, so check that the component has subscribed to the subject.
         let reach = self.reach();
         if reach.router().is_uniform(&target.app)
@@ -260,25 +272,51 @@ impl Messenger {
             );
             return Err(CallError::new(ErrorKind::NotAllowed, why));
         }
-        Ok(message)
+
+        let claim = OriginClaim {
+            sender: if function.has_origin { publisher } else { from },
+            publisher,
+            site: None,
+            app: function.app.as_ref(),
+            subject: &message.subject,
+            target: Some(target),
+            to: function.site.as_ref(),
+        };
+        let origin = verify(&reach, target, claim)?;
+        Ok(delivered(message, origin, header.trace))
     }
 
-    async fn handle_live(
+    pub(super) async fn handle_live(
         &self,
-        publisher: NodeId,
         target: &ComponentId,
-        message: LiveMessage,
-        trace: TraceContext,
+        message: DeliveredMessage,
     ) -> Result<(), CallError> {
-        let LiveMessage { subject, body } = message;
         let _active = self.inner.deliveries.enter();
         if self.inner.deliveries.is_stopping() {
             return Err(CallError::new(ErrorKind::Unreachable, "this node is shutting down"));
         }
-        let site = self.cell_of(publisher);
-        let message = DeliveredMessage { subject, body, id: None, site, arrival: None, trace };
+
         self.inner.handler.handle(target, message).await
     }
+}
+
+/// Checks that this node's instance of `target` is the one for a live message, and verifies its origin.
+fn verify(
+    reach: &ReachNow,
+    target: &ComponentId,
+    claim: OriginClaim<'_>,
+) -> Result<Provenance, CallError> {
+    let checked = reach.router().check_site(claim.to, target, claim.subject, claim.publisher);
+    checked.map_err(|refused| CallError::new(ErrorKind::NotAllowed, refused.to_string()))?;
+    Ok(reach.with_check(|check| check.verify(claim))?)
+}
+
+fn delivered(
+    LiveMessage { subject, body }: LiveMessage,
+    origin: Provenance,
+    trace: TraceContext,
+) -> DeliveredMessage {
+    DeliveredMessage { subject, body, id: None, origin, arrival: None, trace }
 }
 
 pub(super) fn internal(error: wire::WireError) -> CallError {

@@ -8,10 +8,11 @@ use wattle_contracts::message::{Group, GroupSite};
 use wattle_contracts::record::Retries;
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::outbox::{
-    Gap, MessageRouter, OutboxTime, PublishedFrom, Reach, Routes, SiteDirectory, SitePublishError,
-    Subscriptions,
+    Gap, MessageRouter, OutboxTime, PublishedFrom, Reach, Refused, Routes, Sending, SiteDirectory,
+    SitePublishError, Subscriptions,
 };
 
+use super::origins::PeerCache;
 use super::{MeshPublishError, MessageHandler, Messenger};
 use crate::Mesh;
 use crate::view::View;
@@ -20,11 +21,12 @@ use crate::view::View;
 /// not affect the outbox.
 pub(super) struct ReachNow {
     me: NodeId,
-    mesh: Mesh,
-    view: Arc<View>,
+    pub(super) mesh: Mesh,
+    pub(super) view: Arc<View>,
     pub(super) subscriptions: Arc<Subscriptions>,
     sites: Arc<SiteDirectory>,
-    handler: Arc<dyn MessageHandler>,
+    pub(super) handler: Arc<dyn MessageHandler>,
+    pub(super) peers: Arc<PeerCache>,
 }
 
 impl Messenger {
@@ -32,7 +34,8 @@ impl Messenger {
         let subscriptions = self.subscriptions();
         let (view, sites) = self.view_and_sites(&subscriptions);
         let (mesh, handler) = (self.inner.mesh.clone(), Arc::clone(&self.inner.handler));
-        ReachNow { me: self.me(), mesh, view, subscriptions, sites, handler }
+        let peers = Arc::clone(&self.inner.peers);
+        ReachNow { me: self.me(), mesh, view, subscriptions, sites, handler, peers }
     }
 
     /// The queues that would get a message now.
@@ -67,6 +70,20 @@ impl ReachNow {
         Ok(Routes::recipients(self, from, subject)?)
     }
 
+    /// The component on `node` to which `sending` goes. A queue may still stick to a node that has lost the right to it.
+    pub(super) fn destination(
+        &self,
+        sending: &Sending,
+        node: NodeId,
+    ) -> Result<ComponentId, Refused> {
+        let component = self.router().destination(sending, node)?.clone();
+        if self.may_handle(node, &sending.group) {
+            Ok(component)
+        } else {
+            Err(Refused::OtherSite { component })
+        }
+    }
+
     /// The best node for a message of `group`, and the component that handles it there.
     pub(super) fn best(&self, group: &Group) -> Option<(NodeId, ComponentId)> {
         let node = *self.nodes(group).first()?;
@@ -74,7 +91,10 @@ impl ReachNow {
     }
 
     pub(super) fn nodes(&self, group: &Group) -> Vec<NodeId> {
-        self.router().serving(group, &*self.view, |component| self.handler.runs(component))
+        let mut nodes =
+            self.router().serving(group, &*self.view, |component| self.handler.runs(component));
+        nodes.retain(|node| self.may_handle(*node, group));
+        nodes
     }
 }
 

@@ -1,20 +1,21 @@
 //! The subscriber's side: passes durable messages to their component in order, and persists that
 //! they were handled before acknowledging them.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
-use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{
     BatchOutcome, Delivery, DeliveryReply, DeliveryStop, MessageId, Receipt,
 };
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Arrival, Conditions, Handling, Inbox, Next, Pass, check_delivery, is_from_publisher,
-    is_passed_on,
+    Arrival, Conditions, Handling, Inbox, Next, OriginRefusal, Pass, Provenance, check_delivery,
+    is_from_publisher, is_passed_on,
 };
 
 use super::counts::one_more;
@@ -57,7 +58,7 @@ impl Messenger {
             return Err(self.refuse_forged(from, delivery.publisher));
         }
         let signed = delivery.proof;
-        let reply = self.reply_to(header, delivery, pass).await;
+        let reply = self.reply_to(header, delivery, pass).await?;
         let receipt = match signed.filter(|_| is_passed_on(header)) {
             Some(signed) => Receipt::signed(reply, self.inner.mesh.key(), &signed),
             None => Ok(Receipt { reply, proof: None }),
@@ -70,7 +71,7 @@ impl Messenger {
         header: &CallHeader,
         delivery: Delivery,
         pass: Option<Pass>,
-    ) -> DeliveryReply {
+    ) -> Result<DeliveryReply, OriginRefusal> {
         let (mesh, publisher) = (&self.inner.mesh, delivery.publisher);
         // The view excludes revoked nodes.
         let first = mesh.view().node(publisher).map(|_| match pass {
@@ -81,7 +82,7 @@ impl Messenger {
         let checked = check_delivery(&delivery, target, first, self.reach().router());
         match checked {
             Ok(()) => self.receive(target.clone(), delivery, header.trace).await,
-            Err(refused) => refused.into(),
+            Err(refused) => Ok(refused.into()),
         }
     }
 
@@ -104,33 +105,37 @@ impl Messenger {
         CallError::new(ErrorKind::NotAllowed, message)
     }
 
-    /// Handles a delivery in its own task, so that a lost connection does not interrupt a handler,
+    /// Verifies a delivery, and handles it in its own task, so that a lost connection does not interrupt a handler,
     /// but only keeps the next message from starting. `trace` is that of the first message.
     pub(super) async fn receive(
         &self,
         component: ComponentId,
-        delivery: Delivery,
+        mut delivery: Delivery,
         trace: TraceContext,
-    ) -> DeliveryReply {
+    ) -> Result<DeliveryReply, OriginRefusal> {
+        let origins =
+            self.reach().with_check(|check| check.verify_delivery(&mut delivery, &component))?;
+
         let flag = Arc::new(AtomicBool::new(false));
         let _abandoned = Abandoned(Arc::clone(&flag));
         let messenger = self.clone();
-        let work = async move { messenger.handle_all(&component, delivery, trace, &flag).await };
-        tokio::spawn(work).await.unwrap_or_else(|error| DeliveryReply {
+        let work =
+            async move { messenger.handle_all(&component, delivery, &origins, trace, &flag).await };
+        Ok(tokio::spawn(work).await.unwrap_or_else(|error| DeliveryReply {
             handled: 0,
             stopped: Some(DeliveryStop::Failed(format!("the handler was interrupted: {error}"))),
-        })
+        }))
     }
 
     async fn handle_all(
         &self,
         component: &ComponentId,
         delivery: Delivery,
+        origins: &BTreeMap<u64, Provenance>,
         mut trace: TraceContext,
         abandoned: &AtomicBool,
     ) -> DeliveryReply {
         let _active = self.inner.deliveries.enter();
-        let site = self.cell_of(delivery.remembered_as());
         let begun = Handling::begin(self.now(), delivery, &mut self.inbox());
         let mut active = match begun {
             Ok(handling) => ActiveHandling { messenger: self, handling },
@@ -153,7 +158,7 @@ impl Messenger {
                 }
                 Next::End => break,
             };
-            let open = |(id, body)| delivered(handling, id, body, site.as_ref());
+            let open = |(id, body)| delivered(handling, id, body, origins);
             let message = DeliveredMessage { trace, ..open((id, body)) };
             let is_question = message.arrival.as_deref().is_some_and(Arrival::is_question);
             let followers = handling.followers().map(open).collect();
@@ -192,19 +197,19 @@ impl Messenger {
     }
 }
 
-/// Opens a message of `handling`, whose publisher is in the cell `site`.
+/// Opens a message of `handling`.
 fn delivered(
     handling: &Handling,
     id: MessageId,
     body: Vec<u8>,
-    site: Option<&CellName>,
+    origins: &BTreeMap<u64, Provenance>,
 ) -> DeliveredMessage {
     let (arrival, body) = handling.open(id, body);
     DeliveredMessage {
         subject: handling.subject().clone(),
         body,
         id: Some(arrival.stamp.shown_id(id.publisher)),
-        site: arrival.log.as_ref().and_then(|log| log.site.as_ref()).or(site).cloned(),
+        origin: origins.get(&id.sequence).cloned().unwrap_or_default(),
         arrival: Some(Box::new(arrival)),
         trace: TraceContext::default(),
     }

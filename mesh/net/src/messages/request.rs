@@ -11,17 +11,15 @@ use tokio::time::{Instant, timeout_at};
 use wattle_contracts::call::{CallError, CallHeader, TraceContext};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{
-    Group, GroupSite, LiveMessage, MessageRequestError, RequestFailure, RequestOutcome,
+    Group, LiveMessage, MessageRequestError, RequestFailure, RequestOutcome,
 };
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::PublishedFrom;
 use wattle_mesh_core::outbox::request::{MAX_NODES, call_failure, worse};
+use wattle_mesh_core::outbox::{LiveFunction, PublishedFrom};
 
-use super::live::{LIVE_MESSAGE_TIMEOUT, SharedMessage, function_for, internal};
+use super::live::{LIVE_MESSAGE_TIMEOUT, SharedMessage, internal};
 use super::{DeliveredMessage, MeshPublishError, Messenger, NotTaken, check_size};
 
-/// The function name of calls that carry requests. `:LABEL=VALUE` follows it in those for a per-site subscriber.
-pub(super) const FUNCTION: &str = "handle-request";
 /// The longest wait for a reply.
 const MAX_TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -42,8 +40,10 @@ impl Messenger {
         let groups = self.reach().recipients(from, &subject);
         let groups = groups.map_err(|why| RequestFailure::NotAllowed.because(why))?;
         self.count_live_published();
-        let (request, deadline) =
-            (Arc::new(SharedMessage::new(message, trace)), Instant::now() + timeout);
+        let (request, deadline) = (
+            Arc::new(SharedMessage::new(message, trace).published(from)),
+            Instant::now() + timeout,
+        );
         // Spawned, so that the first reply does not cancel the delivery to other groups.
         let ask = |group| {
             let (messenger, request) = (self.clone(), Arc::clone(&request));
@@ -121,14 +121,14 @@ impl Messenger {
         time_left: Duration,
     ) -> Reply {
         let failed = |error| call_failure(error, target, node);
-        let SharedMessage { message, trace, .. } = request;
         if node == self.me() {
-            self.check_site(group.site.as_ref(), target, message, node).map_err(failed)?;
-            return self
-                .handle_request(self.me(), target, message.clone(), time_left, *trace)
-                .await;
+            let message = self.accept_own(group, target, request).map_err(failed)?;
+            return self.handle_request(target, message, time_left).await;
         }
-        let header = self.header(target, &function_for(group, FUNCTION), time_left, *trace);
+
+        let function =
+            LiveFunction { is_request: true, ..self.live_function(node, group, request) };
+        let header = self.header(target, &function.to_string(), time_left, request.trace);
         let payload = request.payload().map_err(failed)?;
         let response = self.inner.mesh.call(node, header, payload, None).await.map_err(failed)?;
         match wire::decode(&response.payload).map_err(internal).map_err(failed)? {
@@ -139,30 +139,21 @@ impl Messenger {
 
     pub(super) async fn serve_request(
         &self,
-        publisher: NodeId,
-        site: Option<&GroupSite>,
         header: &CallHeader,
-        payload: &[u8],
+        message: DeliveredMessage,
     ) -> Result<Bytes, CallError> {
-        let message = self.accept_live(publisher, site, header, payload)?;
         let timeout = header.time_left.min(MAX_TIMEOUT);
-        let reply = self
-            .handle_request(publisher, &header.route.target, message, timeout, header.trace)
-            .await;
+        let reply = self.handle_request(&header.route.target, message, timeout).await;
         let outcome = reply.map_or_else(RequestOutcome::Failed, RequestOutcome::Reply);
         wire::encode(&outcome).map(Bytes::from).map_err(internal)
     }
 
     async fn handle_request(
         &self,
-        publisher: NodeId,
         target: &ComponentId,
-        LiveMessage { subject, body }: LiveMessage,
+        message: DeliveredMessage,
         timeout: Duration,
-        trace: TraceContext,
     ) -> Reply {
-        let site = self.cell_of(publisher);
-        let message = DeliveredMessage { subject, body, id: None, site, arrival: None, trace };
         let (reply, mut replied) = oneshot::channel();
         let (inner, component) = (Arc::clone(&self.inner), target.clone());
         // Spawned, so that the handler continues after its reply, and after its sender has given up.

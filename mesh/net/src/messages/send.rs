@@ -168,8 +168,8 @@ impl Messenger {
 
     pub(super) async fn send(&self, sending: &Sending) -> SendOutcome {
         let to = self.inner.mesh.present(sending.node);
-        let component = match self.reach().router().destination(sending, to) {
-            Ok(component) => component.clone(),
+        let component = match self.reach().destination(sending, to) {
+            Ok(component) => component,
             // The messages were not sent, and stay queued.
             Err(refused) => return refused.into(),
         };
@@ -188,7 +188,17 @@ impl Messenger {
             {
                 return refused.into();
             }
-            return SendOutcome::Answered(self.receive(component, delivery, trace).await);
+
+            let publisher = delivery.remembered_as();
+            let reply = self.receive(component.clone(), delivery, trace).await;
+            return SendOutcome::Answered(reply.unwrap_or_else(|refusal| {
+                self.inner.handler.note_refused(
+                    publisher,
+                    &component.to_string(),
+                    &refusal.clone().into(),
+                );
+                refusal.into()
+            }));
         }
         // An operator may have retried a broker's message that was parked for its size.
         let size = delivery.messages.first().map_or(0, |(_, body)| body.len());
@@ -227,6 +237,11 @@ impl Messenger {
         let lost = |why: &dyn Display| SendOutcome::Lost(format!("{}: {why}", to.short()));
         let receipt = match answer {
             Ok(reply) => wire::decode::<Receipt>(&reply.payload),
+            // It is an error for the sake of the receiver's audit log, and concerns only this subject.
+            Err(error) if Reason::Unverified.matches(&error.message) => {
+                let stopped = Some(DeliveryStop::Busy(error.message));
+                return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
+            }
             Err(error) => return lost(&error),
         };
         match receipt {

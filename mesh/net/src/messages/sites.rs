@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::RecordBody;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_mesh_core::outbox::{SiteDirectory, Subscriptions};
 use wattle_mesh_core::rights::Rights;
 
@@ -52,7 +52,7 @@ impl SiteTracker {
 }
 
 /// Remembers `now`, and returns whether it differs from the `known` value.
-fn replace<T>(known: &mut Weak<T>, now: &Arc<T>) -> bool {
+pub(super) fn replace<T>(known: &mut Weak<T>, now: &Arc<T>) -> bool {
     !std::ptr::eq(std::mem::replace(known, Arc::downgrade(now)).as_ptr(), Arc::as_ptr(now))
 }
 
@@ -65,13 +65,6 @@ impl Messenger {
     /// The last known labels of all members, if an app has per-site parts.
     pub fn sites(&self) -> Arc<SiteDirectory> {
         self.view_and_sites(&self.subscriptions()).1
-    }
-
-    /// The cell of a node, which may be across an air gap.
-    pub(super) fn cell_of(&self, node: NodeId) -> Option<CellName> {
-        let node = self.inner.mesh.present(node);
-        let known = self.inner.mesh.view().node(node).map(|node| node.cell.clone());
-        known.or_else(|| self.sites().labels(node).map(CellName::of))
     }
 
     /// The current view, and the directory as of that view.
@@ -134,13 +127,18 @@ impl Messenger {
     /// Lists the members that the stored summaries name, since the view is incomplete after a start.
     fn read_summaries(&self, directory: &mut SiteDirectory, rights: &Rights) {
         let records = self.inner.mesh.records();
-        let members = records.iter().flat_map(|record| match &record.body {
-            RecordBody::Cell(summary) => summary.members.as_slice(),
-            _ => &[],
-        });
+        let members = records
+            .iter()
+            .filter_map(|record| match (&record.key, &record.body) {
+                (RecordKey::Cell(cell), RecordBody::Cell(summary)) => Some(
+                    summary.members.iter().filter(move |member| rights.is_at(member.node, cell)),
+                ),
+                _ => None,
+            })
+            .flatten();
         for member in members.filter(|member| rights.admitted(rights.first(member.node)).is_some())
         {
-            let mut labels = member.labels.clone();
+            let mut labels = rights.labels_of(member.node, &member.labels);
             labels.extend(rights.bound_labels(member.node).labels().clone());
             present(rights, member.node).inspect(|node| directory.presume(*node, &labels));
         }

@@ -2,19 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use wattle_contracts::call::{CallError, TraceContext};
-use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject};
+use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{
     BatchOutcome, Group, MessageId, MessageRequestError, RequestFailure,
 };
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::{
-    Arrival, ClockNote, LogName, NodeReply, NodeTask, Origin, OutboxTime, PublishedThrough,
-    Remembered, Settled, StoredGroup, StoredMessage, StreamRow,
+    Arrival, ClockNote, LogName, NodeReply, NodeTask, Origin, OutboxTime, Provenance,
+    PublishedThrough, Remembered, Settled, StoredGroup, StoredMessage, StreamRow,
 };
 
 use super::LogState;
@@ -156,8 +158,8 @@ pub struct DeliveredMessage {
     pub body: Vec<u8>,
     /// None for a live message.
     pub id: Option<MessageId>,
-    /// The cell in which it was published, if that is known.
-    pub site: Option<CellName>,
+    /// Its site and its app.
+    pub origin: Provenance,
     /// The group and the identity of a durable message.
     pub arrival: Option<Box<Arrival>>,
     /// The trace of the call that published it, or the default if none is recorded.
@@ -168,6 +170,14 @@ pub struct DeliveredMessage {
 pub trait MessageHandler: Send + Sync + 'static {
     /// Whether `component` runs here.
     fn runs(&self, component: &ComponentId) -> bool;
+
+    /// The declared apps, by which the origins of messages are verified.
+    fn desired(&self) -> Arc<DesiredState> {
+        Arc::default()
+    }
+
+    /// Records a refusal of something that the node `from` has sent in a bundle. That of a call is recorded with the call.
+    fn note_refused(&self, _from: NodeId, _target: &str, _error: &CallError) {}
 
     /// Delivers `message` to `component`. The error kind shows whether the handler started:
     /// [`wattle_contracts::call::ErrorKind::Unreachable`] if the component does not run here,

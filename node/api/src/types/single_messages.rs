@@ -101,6 +101,10 @@ pub struct ShownMessage {
     pub info: MessageInfo,
     /// The id that its publisher got, if it is from a database's outbox.
     pub id: Option<String>,
+    /// The id of the site of the node that has published it.
+    pub origin_site: Option<String>,
+    /// The app through whose provider it was published.
+    pub origin_app: Option<String>,
     /// In base64 (RFC 4648, section 4).
     pub body: String,
 }

@@ -59,6 +59,9 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
         let paths = if pattern.is_empty() { path } else { format!("{pattern} (pattern)") };
         add(&mut parts, format!("route {host}{paths}"), settings);
     }
+    if manifest.private {
+        parts.insert("private subjects and routes".into(), Default::default());
+    }
     for subscription in list(&mut table, "subscribe") {
         let mut settings = settings(subscription);
         let component = settings.remove("component").map(unquoted).unwrap_or_default();

@@ -165,6 +165,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
         http: app.http.iter().filter(|one| one.shadowed_by(&app.http).is_none()).cloned().collect(),
         subscriptions: app.subscriptions.clone(),
         bridges: app.bridges.clone(),
+        private: app.private,
         timers: app.timers.clone(),
         site: app.site.clone(),
         update: UpdatePolicy::default(),

@@ -1,6 +1,6 @@
 //! A manifest for a mesh of one node.
 
-use wattle_contracts::id::LabelSelector;
+use wattle_contracts::id::{LabelSelector, SubjectPattern};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{HttpRoute, ProviderKind};
 
@@ -28,6 +28,9 @@ pub(super) fn alone(written: &Manifest) -> Manifest {
     for provider in manifest.providers.values_mut() {
         (provider.on, provider.per, provider.replication) = (LabelSelector::new(), None, None);
         provider.followers = None;
+        if let ProviderKind::Messaging { subjects } = &mut provider.kind {
+            unbind(subjects);
+        }
         provider.writers = None;
         if let ProviderKind::Backend(backend) = &provider.kind
             && let Some(embedded) = ProviderKind::embedded(&backend.contract)
@@ -38,6 +41,7 @@ pub(super) fn alone(written: &Manifest) -> Manifest {
     for link in &mut manifest.links {
         link.options.require.clear();
         link.options.prefer.clear();
+        unbind(&mut link.options.grant.subjects);
     }
     let mut routes = std::mem::take(&mut manifest.http);
     routes.sort_by_key(|route| !route.on.is_empty());
@@ -56,6 +60,13 @@ pub(super) fn alone(written: &Manifest) -> Manifest {
         }
     }
     manifest
+}
+
+/// Lets `{site}` match the stand-in for the site's id.
+fn unbind(subjects: &mut [SubjectPattern]) {
+    for pattern in subjects {
+        *pattern = pattern.for_any_site();
+    }
 }
 
 #[cfg(test)]

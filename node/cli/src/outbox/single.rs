@@ -166,7 +166,7 @@ impl<'a> Located<'a> {
             return print_json(&ShowOutput { node: self.node, message: &message });
         }
 
-        let ShownMessage { info, id, body: encoded } = &message;
+        let ShownMessage { info, id, origin_site, origin_app, body: encoded } = &message;
         let body = STANDARD.decode(encoded).context("the node's response has no valid body")?;
         let text = std::str::from_utf8(&body).ok();
         let encoding = if text.is_some() { "" } else { ", in base64" };
@@ -175,6 +175,8 @@ impl<'a> Located<'a> {
             ("sequence", Some(info.sequence.to_string())),
             ("on", Some(self.holders.names.short(self.node))),
             ("id", id.clone()),
+            ("from site", origin_site.clone()),
+            ("from app", origin_app.clone()),
             ("subject", Some(info.subject.to_string())),
             ("age", Some(age(info.age_millis))),
             ("attempts", info.attempts.map(|attempts| attempts.to_string())),

@@ -322,6 +322,7 @@ fn apply_failure(error: &ApplyError) -> Response {
             StatusCode::UNPROCESSABLE_ENTITY
         }
         ApplyError::RouteTaken { .. }
+        | ApplyError::Private(_)
         | ApplyError::Hubs(_)
         | ApplyError::Store(_)
         | ApplyError::Release(_)

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::call::CallError;
 use wattle_mesh_core::bundles::{Exchange, Route};
-use wattle_mesh_core::outbox::fit_log_holdings;
+use wattle_mesh_core::outbox::{fit_log_holdings, is_log_question};
 use wattle_mesh_net::{Messenger, NodeView};
 
 use super::Bundles;
@@ -48,7 +48,12 @@ impl Bundles {
             join_all(nodes.filter(|it| it.is_self || it.is_reachable()).map(ask)).await
         {
             match checks {
-                Ok(checks) => unique.extend(checks.into_iter().map(|check| (check, node))),
+                Ok(mut checks) => {
+                    // Anything else would let another site confirm messages in this one's name.
+                    let is_near = view.node(node).is_some_and(|it| it.cell == *route.near());
+                    checks.retain(|(name, _)| is_near || is_log_question(name));
+                    unique.extend(checks.into_iter().map(|check| (check, node)));
+                }
                 Err(error) => warnings.push(format!(
                     "the node {} checks for restored inboxes only with a later bundle: {}",
                     self.name_of(node),
@@ -91,10 +96,11 @@ impl Bundles {
 
         for another in messenger.relayed_sites(&route.site) {
             let this = Arc::clone(self);
+            let site = another.clone();
             let exchange =
-                spawn_blocking(move || this.exchanges.load(&another)).await.map_err(internal)?;
+                spawn_blocking(move || this.exchanges.load(&site)).await.map_err(internal)?;
             all.extend(messenger.relayed_log_holdings(
-                exchange.their_holdings(),
+                &messenger.believed(&another, exchange.their_holdings()),
                 &route.site,
                 theirs,
             ));

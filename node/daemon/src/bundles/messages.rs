@@ -173,7 +173,10 @@ impl Cargo for MessageCargo {
 
     fn confirm<'a>(&'a self, turn: &'a Turn) -> Work<'a, ()> {
         Box::pin(async move {
-            self.messenger()?.confirm(&turn.known.theirs).await.map_err(failed)?;
+            self.messenger()?
+                .confirm(&turn.route.site, &turn.known.theirs)
+                .await
+                .map_err(failed)?;
 
             // The office learns of a gap, or of its dismissal, from the answer. The next one may be a month away.
             let until = Instant::now() + END_DELAY;

@@ -9,7 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{BatchOutcome, InboxEntry, MessageRequestError};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_mesh_core::desired_state::DesiredState;
@@ -66,6 +66,16 @@ impl MessageHandler for LocalHandlers {
                 .await
                 .unwrap_or(BatchOutcome::Undone { earlier: 0 })
         })
+    }
+
+    fn desired(&self) -> Arc<DesiredState> {
+        self.router.upgrade().map(|router| router.state.desired()).unwrap_or_default()
+    }
+
+    fn note_refused(&self, from: NodeId, target: &str, error: &CallError) {
+        if let Some(router) = self.router.upgrade() {
+            router.authorizer.note_denied(&Source::Messages, Some(from), target, error);
+        }
     }
 
     fn log_state(&self) -> Option<LogState> {
@@ -181,16 +191,17 @@ fn begin(
     message: &DeliveredMessage,
 ) -> (CallContext, Option<ActiveSpan>) {
     let mut trace = message.trace;
-    let start = || call_spans::handle_message(message.subject.as_str(), component);
+    let start = || call_spans::handle_message(message.subject.as_str(), component, &message.origin);
     let span = router.tracer.begin(&mut trace, start);
     let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
     (CallContext { trace, ..context }, span)
 }
 
 fn incoming(message: DeliveredMessage, inbox: Option<InboxEntry>) -> IncomingMessage {
-    let DeliveredMessage { subject, body, id, site, .. } = message;
-    let site = site.map(|cell| cell.to_string());
-    IncomingMessage { subject: subject.to_string(), body, id, site, inbox, reply: None }
+    let DeliveredMessage { subject, body, id, origin, .. } = message;
+    let site = origin.site.map(|cell| cell.to_string());
+    let app = origin.app.map(|app| app.to_string());
+    IncomingMessage { subject: subject.to_string(), body, id, site, app, inbox, reply: None }
 }
 
 fn not_here(component: &ComponentId) -> CallError {

@@ -131,7 +131,8 @@ impl CallRouter {
         publication: Publication,
     ) -> Result<Option<MessageId>, PublishError> {
         let subject = subject(&publication)?;
-        self.publish(&PublishedFrom::operator(site), &subject, publication).await
+        let from = self.messenger()?.operator_source(site, &subject).map_err(refused)?;
+        self.publish(&from, &subject, publication).await
     }
 
     async fn publish(
@@ -179,7 +180,7 @@ fn refused(error: MeshPublishError) -> PublishError {
         MeshPublishError::Disk(cause) if Reason::DiskFull.matches(&cause.0) => {
             PublishError::Full(why)
         }
-        MeshPublishError::Site(_) => PublishError::NotAllowed(why),
+        MeshPublishError::Site(_) | MeshPublishError::Origin(_) => PublishError::NotAllowed(why),
         _ => PublishError::Other(why),
     }
 }

@@ -48,6 +48,9 @@ pub(crate) enum ApplyError {
         "the route `{route}` belongs to app `{other}`: choose another host or path, or take it over with --take-over"
     )]
     RouteTaken { route: String, other: AppName },
+    /// It conflicts with a private app, or is private and conflicts with another.
+    #[error(transparent)]
+    Private(#[from] wattle_mesh_core::reservations::PrivacyConflict),
     /// It would cut an app off from its data.
     #[error(transparent)]
     Store(#[from] StoreChangeError),
@@ -233,6 +236,7 @@ impl Deployer {
         // Loading its components may have taken minutes.
         let _one_by_one = self.declaring.lock().await;
         self.check_preconditions(&preconditions, &app.http).await?;
+        self.check_privacy(&app)?;
         signer.require(preconditions);
         let (app, unguarded) = self.updating(signer, app, &manifest.update, request).await?;
         notes.extend(unguarded);

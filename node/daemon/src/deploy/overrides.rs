@@ -4,7 +4,7 @@
 //! app may have been declared on the other side of a partition, so a request with `ahead` is accepted with a note
 //! about what is missing.
 
-use wattle_contracts::id::{AppName, ComponentId, ConfigName, ContractId};
+use wattle_contracts::id::{AppName, ComponentId, ConfigName, ContractId, SubjectPattern};
 use wattle_contracts::record::{
     App, ConfigKey, ConfigRecord, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind, RecordBody,
     RecordKey,
@@ -29,6 +29,10 @@ impl Deployer {
     ) -> Result<Notes, ChangeError> {
         let LinkRequest { to, options, ahead } = request;
         options.check().map_err(|why| ChangeError::Invalid(why.to_string()))?;
+        if options.grant.subjects.iter().any(SubjectPattern::is_site_bound) {
+            let why = "an override can't have `{site}`: put it into the `subjects` of the provider";
+            return Err(ChangeError::Invalid(why.into()));
+        }
         let contract = &key.contract;
         if SOCKETS.covers(contract) {
             self.check_socket_link(&key)?;

@@ -1,8 +1,9 @@
 //! Checks the preconditions of a declaration against this node's records, and explains a refusal.
 
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{HttpRoute, RecordKey};
+use wattle_contracts::record::{App, HttpRoute, Record, RecordKey};
 use wattle_mesh_core::declare::{Preconditions, UnmetPrecondition};
+use wattle_mesh_core::reservations::Reservations;
 use wattle_mesh_net::Mesh;
 use wattle_node_local::timestamp::rfc3339;
 
@@ -37,6 +38,13 @@ impl Deployer {
         };
         tracing::info!(%app, %error, "refused a declaration");
         Err(error)
+    }
+
+    /// Checks that `app` shares no subject or route with another app, if either is private.
+    pub(super) fn check_privacy(&self, app: &App) -> Result<(), ApplyError> {
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        let records = mesh.records();
+        Ok(Reservations::check(app, records.iter().filter_map(Record::app))?)
     }
 }
 

@@ -22,6 +22,9 @@ impl Deployer {
         key: RecordKey,
         body: RecordBody,
     ) -> Result<(), ApplyError> {
+        if let Some(app) = body.app() {
+            self.check_privacy(&app)?;
+        }
         self.put_all(signer, vec![(key, body)]).await
     }
 
@@ -76,6 +79,9 @@ impl Deployer {
             {
                 return Ok(());
             }
+        }
+        if let Some(app) = record.app() {
+            self.check_privacy(app)?;
         }
         // The command line of version 0.1 signs no earlier versions.
         if let RecordKey::App(name) = &record.key

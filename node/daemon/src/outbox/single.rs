@@ -49,7 +49,10 @@ impl OutboxAdmin {
         Ok(answer_later(async move {
             let message = find(&messenger, &named)?;
             let (id, body) = messenger.body(&message).await?;
+            let origin = messenger.origin_of(message.sequence);
             Ok::<_, ChangeError>(ShownMessage {
+                origin_site: origin.site.map(|site| site.to_string()),
+                origin_app: origin.app.map(|app| app.to_string()),
                 info: message_info(message),
                 id: id.map(|id| id.to_string()),
                 body: STANDARD.encode(body),

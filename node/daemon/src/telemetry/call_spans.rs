@@ -7,6 +7,7 @@ use wattle_contracts::call::{CallHeader, CallRoute, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::message::{MessageRequestError, RequestFailure};
 use wattle_contracts::provider::KeyValueOperation as Op;
+use wattle_mesh_core::outbox::Provenance;
 use wattle_runtime::{CallContext, HttpOutError, KeyValueError, LocalSpan, PublishError};
 
 use super::span::{SpanKind, SpanStart};
@@ -130,9 +131,19 @@ pub(crate) fn publish(subject: &str) -> SpanStart {
 }
 
 /// A message that a component is given.
-pub(crate) fn handle_message(subject: &str, component: &ComponentId) -> SpanStart {
-    message(SpanKind::Consumer, "handle", "process", subject)
-        .with("wattle.app", component.app.to_string())
+pub(crate) fn handle_message(
+    subject: &str,
+    component: &ComponentId,
+    origin: &Provenance,
+) -> SpanStart {
+    let mut span = message(SpanKind::Consumer, "handle", "process", subject);
+    if let Some(site) = &origin.site {
+        span = span.with("wattle.origin.site", site.to_string());
+    }
+    if let Some(app) = &origin.app {
+        span = span.with("wattle.origin.app", app.to_string());
+    }
+    span.with("wattle.app", component.app.to_string())
         .with("wattle.component", component.to_string())
 }
 

@@ -37,6 +37,7 @@ impl Draft {
             http: Vec::new(),
             subscriptions: Vec::new(),
             bridges: Vec::new(),
+            private: false,
             timers: Vec::new(),
             site: Default::default(),
             update: Default::default(),

@@ -39,6 +39,7 @@ async fn a_handler_of_wasmcloud_gets_messages_links_and_secrets() {
             body,
             id: None,
             site: None,
+            app: None,
             inbox: None,
             reply: None,
         };

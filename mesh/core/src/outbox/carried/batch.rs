@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::raw_bytes;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::key::{Purpose, Signature, SigningKey};
-use wattle_contracts::message::{Delivery, Group, MAX_BODY, Stamp};
+use wattle_contracts::message::{Delivery, Envelope, Group, MAX_BODY, Stamp};
 use wattle_contracts::wire::{self, WireError};
 
 use super::{Stream, Withheld};
@@ -74,10 +74,13 @@ pub enum BatchError {
     /// Its publisher or its signer is unknown, or revoked.
     #[error("the messages of node {} are refused: it is revoked, or not a member", .0.short())]
     NotAMember(NodeId),
+    /// It has come from a site that may not pass on the messages of this publisher.
+    #[error("the messages of node {} are refused: they come from another site than its own", .0.short())]
+    OtherSite(NodeId),
 }
 
 impl Pass {
-    pub(super) fn issue(key: &SigningKey, group: &Group, last: u64) -> Self {
+    pub(in crate::outbox) fn issue(key: &SigningKey, group: &Group, last: u64) -> Self {
         let signature = key.sign(Purpose::MessagePass, &Self::statement(group, last));
         Self { signer: NodeId::from_bytes(key.public()), last, signature }
     }
@@ -116,7 +119,7 @@ impl Batch {
         let (signature, body) = frame.split_first_chunk().ok_or(BatchError::Malformed)?;
         let batch = Self::decode(body).map_err(|_| BatchError::Malformed)?;
         let Self { signer, stream, pass, messages, .. } = &batch;
-        if !messages.iter().all(|message| fits(&message.body)) {
+        if !messages.iter().all(|message| fits(&message.body) && !has_envelope(&message.body)) {
             return Err(BatchError::Malformed);
         }
         let is_signed =
@@ -146,6 +149,12 @@ impl Batch {
         let is_publisher = rights.first(self.pass.signer) == self.stream.publisher;
         if is_publisher { Ok(()) } else { Err(BatchError::Forged) }
     }
+}
+
+/// Whether `body` begins like an envelope. Its receiver would take that for the word of the node that has taken the bundle.
+fn has_envelope(body: &[u8]) -> bool {
+    let rest = Stamp::split_formers(body).1;
+    Envelope::split(rest).1.len() < rest.len()
 }
 
 /// Whether a frame can carry this stamped body.

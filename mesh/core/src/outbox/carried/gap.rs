@@ -39,6 +39,12 @@ impl MessageRouter<'_> {
         })
     }
 
+    /// The site with which `site` exchanges bundles, if it uses any.
+    pub(in crate::outbox) fn office_of(&self, site: &CellName) -> Option<&CellName> {
+        let offline = self.subscriptions.offline_sites().get(site);
+        offline.or_else(|| self.subscriptions.online_sites().get(site)).map(|it| &it.via)
+    }
+
     fn gap_among(&self, offline: &BTreeMap<CellName, OfflineSite>, group: &Group) -> Option<Gap> {
         // A per-site subscriber gets the messages of its former shared queue at this node's site.
         let is_local = || group.site.is_none() && self.subscriptions.site_rule(group).is_some();

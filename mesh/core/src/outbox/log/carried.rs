@@ -19,8 +19,11 @@ use wattle_contracts::id::{CellName, Digest};
 use wattle_contracts::message::{Group, MessageId};
 
 pub(super) use self::id_set::IdSet;
+pub(in crate::outbox) use self::question::answered_queue;
 use self::question::{CarriedAnswer, CarriedQuestion};
-pub use self::question::{Inquiry, fit_log_holdings, relayed_log_holdings, unanswered_groups};
+pub use self::question::{
+    Inquiry, fit_log_holdings, is_log_question, relayed_log_holdings, unanswered_groups,
+};
 use super::catch_up::CatchUp;
 use super::jobs::{Job, Purpose};
 use super::links::Link;

@@ -105,7 +105,7 @@ pub(super) fn question(id: LogId, via: &Group, log: FromLog, reach: &dyn Reach) 
         sequences: vec![0],
         floor: 0,
         on_behalf: None,
-        envelopes: vec![Envelope { settled_from: None, log: Some(log) }],
+        envelopes: vec![Envelope { log: Some(log), ..Envelope::default() }],
         asks: Some(id),
     })
 }

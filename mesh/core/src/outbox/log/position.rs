@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Digest, NodeId};
-use wattle_contracts::message::{FromLog, Group, MessageId};
+use wattle_contracts::message::{FromLog, Group, IdOwner, MessageId, OwnerTag};
 use wattle_contracts::trust::UnixMillis;
 
 use super::carried::IdSet;
@@ -28,9 +28,6 @@ const MAX_MARKS: usize = 48;
 
 /// Maximum number of gaps of one queue. Further ones extend the last.
 const MAX_GAPS: usize = 16;
-
-/// The beginning of the publisher of each bookmark. That of a message is a hash, so no app can choose it.
-const BOOKMARK: &[u8] = b"bookmark";
 
 /// Messages that an inbox has handled and then lost, and that their log no longer retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +91,8 @@ impl Bookmarks {
     /// Names the run, unless it has a name. The node `me` never begins two runs with the same `sequence`.
     pub(super) fn begin(&mut self, me: NodeId, sequence: u64) {
         self.publisher.get_or_insert_with(|| {
-            bookmark_publisher(*Digest::of(format!("{me} {sequence}").as_bytes()).as_bytes())
+            let unique = Digest::of(format!("{me} {sequence}").as_bytes());
+            IdOwner::Bookmarks(OwnerTag::of_node(me)).publisher(*unique.as_bytes())
         });
     }
 
@@ -105,19 +103,19 @@ impl Bookmarks {
     }
 }
 
-fn bookmark_publisher(mut bytes: [u8; 32]) -> NodeId {
-    bytes.iter_mut().zip(BOOKMARK).for_each(|(byte, fixed)| *byte = *fixed);
-    NodeId::from_bytes(bytes)
+/// The publisher of the bookmarks that no inbox has.
+fn made_up_publisher() -> NodeId {
+    IdOwner::Bookmarks(OwnerTag::default()).publisher([0; 32])
 }
 
 /// Whether a head is a bookmark, and no message.
 pub(super) fn is_bookmark(head: &MessageId) -> bool {
-    head.publisher.as_bytes().starts_with(BOOKMARK)
+    matches!(IdOwner::of(head.publisher), Some(IdOwner::Bookmarks(_)))
 }
 
 /// Whether a head is one that no inbox has. That an inbox lacks it proves no loss.
 fn is_made_up(head: &MessageId) -> bool {
-    head.publisher == bookmark_publisher([0; 32])
+    head.publisher == made_up_publisher()
 }
 
 impl Position {
@@ -163,7 +161,7 @@ impl Position {
         self.inbox = Some(inbox);
 
         // A catch-up that is under way may have passed the message, and must not remove its head. So each has a new one.
-        let publisher = bookmark_publisher([0; 32]);
+        let publisher = made_up_publisher();
         if self.heads.contains(&MessageId { publisher, sequence: self.rank }) {
             self.next_rank(0);
         }

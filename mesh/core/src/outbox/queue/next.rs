@@ -78,7 +78,7 @@ impl Queue {
     fn envelope(&self, sequence: u64, config: &Config) -> Envelope {
         let unsettled =
             self.entries.key_before(sequence).filter(|_| self.ahead.len() >= config.window);
-        Envelope { settled_from: unsettled.map(|before| before + 1), log: None }
+        Envelope { settled_from: unsettled.map(|before| before + 1), ..Envelope::default() }
     }
 
     /// Marks the next batch of a lane as in flight, if the lane may send, and returns it.

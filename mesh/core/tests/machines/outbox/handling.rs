@@ -132,7 +132,7 @@ fn a_stopping_node_starts_nothing_and_acknowledges_handled_messages() {
 /// A delivery whose first three messages are for an inbox, with the first one begun.
 fn begun_for_inbox(inbox: &mut Inbox) -> Handling {
     let log = FromLog { inbox: Some("shop/books".into()), ..FromLog::default() };
-    let envelope = Envelope { settled_from: None, log: Some(log) };
+    let envelope = Envelope { log: Some(log), ..Envelope::default() };
     let mut delivery = delivery(1..=4);
     for (_, body) in delivery.messages.iter_mut().take(3) {
         *body = envelope.wrap(Vec::new());

@@ -255,6 +255,16 @@ pub fn fit_log_holdings(
     all.len() == count
 }
 
+/// Whether the holding with this `name` is a question, which confirms nothing.
+pub fn is_log_question(name: &str) -> bool {
+    name.starts_with(QUESTION)
+}
+
+/// The queue of the holding with this `name`, if that is an answer.
+pub(in crate::outbox) fn answered_queue(name: &str) -> Option<Group> {
+    name.strip_prefix(ANSWER)?.split_once(' ')?.0.parse().ok()
+}
+
 fn name(kind: &str, queue: &Group, round: u64) -> String {
     format!("{kind}{queue} {round:x}")
 }

@@ -12,7 +12,7 @@ use crate::outbox::copies::partial_id;
 use crate::outbox::log::links::{Link, LinkDetails};
 use crate::outbox::log::store::{Progress, Row, State};
 use crate::outbox::log::{Log, LogContext, LogOutput, RETRY_DELAY, lacks_subscription};
-use crate::outbox::transactional::{WRITER_DIGITS, outbox_of};
+use crate::outbox::transactional::{is_node_writer, outbox_of};
 use crate::outbox::{Outbox, OutboxTime, PublishedThrough, QueueKey};
 
 /// A message that is also stored on the node's disk.
@@ -104,9 +104,7 @@ impl Outbox {
             let is_copied = (needs_copy || copies_all) && row.has_body();
             // An app that writes rows by itself may use an id again.
             let writer = &row.key.writer.name;
-            let is_of_node = log.is_on_node()
-                || (writer.len() == WRITER_DIGITS
-                    && writer.bytes().all(|byte| byte.is_ascii_hexdigit()));
+            let is_of_node = log.is_on_node() || is_node_writer(writer);
             let formerly =
                 if is_unsent { Vec::new() } else { log.stand_ins(row, &checked.subject, queue) };
             let kind = Kind {

@@ -46,7 +46,8 @@ impl Log {
                 && row.size <= MAX_BODY as u64
                 && match &spec.kind {
                     ProviderKind::Messaging { subjects } => {
-                        subjects.iter().any(|pattern| pattern.matches(&subject))
+                        subjects.iter().any(|it| it.matches_at(&subject, cx.desired.site_token()))
+                            && cx.desired.reservations().withholder(app, &subject).is_none()
                     }
                     kind => kind.is_broker(),
                 }

@@ -1,0 +1,242 @@
+//! Messages in the name of another site or app, with another's ids, and for another's subscribers.
+
+use wattle_contracts::call::{Encoding, ErrorKind, Relay, Source};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::message::{Delivery, Envelope, FromLog, LiveMessage, MessageId, Stamp};
+use wattle_contracts::record::RecordKey;
+use wattle_contracts::wire;
+use wattle_mesh_core::outbox::{CONTRACT, WRAPPED_DELIVERY_FUNCTION};
+use wattle_mesh_net::{Declaration, Runs};
+use wattle_tests::TestNode;
+use wattle_tests::command::Answer;
+use wattle_tests::manifest::ManifestText;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+
+use super::Chain;
+use crate::liar::rule;
+
+/// Each message is a script for its handler. No node may run `auditor`.
+const APP: &str = r#"app = "chain"
+private = true
+
+[component.office]
+wasm = "dispatcher.wasm"
+on = { cell = "hq" }
+uses = ["books", "prices"]
+
+[component.till]
+wasm = "dispatcher.wasm"
+on = { role = "till", cell = ["north", "south"] }
+per = "cell"
+uses = ["shop", "sales"]
+
+[component.auditor]
+wasm = "dispatcher.wasm"
+on = { role = "auditor" }
+
+[provider.books]
+contract = "wattle:sql"
+on = { cell = "hq" }
+
+[provider.shop]
+contract = "wattle:sql"
+on = { role = "till" }
+per = "cell"
+
+[provider.prices]
+contract = "wattle:messaging"
+subjects = ["prices.>", "audits"]
+
+[provider.sales]
+contract = "wattle:messaging"
+subjects = ["sales.{site}"]
+outbox = "shop"
+
+[[subscribe]]
+component = "office"
+subjects = ["sales.*", "prices.>"]
+inbox = "books"
+
+[[subscribe]]
+component = "auditor"
+subjects = ["audits"]
+group = "audits"
+"#;
+
+/// The body of a message whose handler notes `what`, with the site that it is told.
+fn note(what: &str) -> String {
+    format!("INSERT INTO seen VALUES ('{what}@$origin')")
+}
+
+async fn apply(chain: &Chain, text: &str) -> Answer {
+    let file = ManifestText::new(text).write(&chain.mesh, "app.toml").await;
+    chain.as_admin(&chain.office, &["apply", file.to_str().unwrap(), "--at-once"]).await
+}
+
+/// Runs a script until its result or its error contains `expected`.
+async fn run(
+    chain: &Chain,
+    node: &TestNode,
+    component: &str,
+    script: &str,
+    expected: &str,
+) -> String {
+    eventually(script, PATIENCE, async || {
+        let answer =
+            chain.as_admin(node, &["call", component, "run", &format!("\"{script}\"")]).await;
+        holds(answer.stdout.contains(expected) || answer.stderr.contains(expected), &answer)
+            .map(|()| answer.stdout)
+    })
+    .await
+}
+
+async fn prints(chain: &Chain, node: &TestNode, command: &[&str], expected: &str) {
+    eventually(expected, PATIENCE, async || {
+        let answer = chain.as_admin(node, command).await;
+        holds(answer.stdout.contains(expected), answer)
+    })
+    .await;
+}
+
+async fn has_seen(chain: &Chain, expected: &str) {
+    let query = "SELECT '[' || group_concat(what, ' ') || ']' FROM seen";
+    prints(chain, &chain.office, &["sql", "chain/books", "--csv", query], &format!("[{expected}]"))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
+    let chain = &Chain::start().await;
+    let Chain { office, south, liar, .. } = chain;
+    let honest: NodeId = south.id().parse().unwrap();
+    apply(chain, APP).await.ok();
+    run(chain, office, "chain/office", "CREATE TABLE IF NOT EXISTS seen (what text)", "ok(").await;
+
+    let sell = async |what: &str| {
+        run(chain, south, "chain/till", &format!("send hq sales.south {}", note(what)), "ok(").await
+    };
+    let sold = sell("first").await;
+    let writer: NodeId = sold.split(['"', '/']).nth(1).unwrap().parse().unwrap();
+    has_seen(chain, "first@south").await;
+
+    // An honest node refuses at once what the office would refuse.
+    run(chain, south, "chain/till", "send hq sales.north x", "`{site}` is `south`").await;
+    for subject in ["sales.north", "prices.tea"] {
+        let said = chain.as_admin(south, &["publish", subject, "x", "--durable"]).await.refused();
+        assert!(said.contains("publish at a central site"), "{said}");
+    }
+
+    let call = async |function: &str, payload: Vec<u8>, relay: Option<Relay>| {
+        let route = ("chain/office", CONTRACT, function);
+        liar.call(office, Source::Messages, route, Encoding::Message, payload, relay).await
+    };
+    let deliver = async |subject: &str, body: Vec<u8>| {
+        let delivery = Delivery {
+            publisher: liar.mesh.node_id(),
+            first: None,
+            group: "chain/chain".parse().unwrap(),
+            floor: 0,
+            subject: subject.parse().unwrap(),
+            messages: vec![(1, body)],
+            proof: None,
+        };
+        call(WRAPPED_DELIVERY_FUNCTION, wire::encode(&delivery).unwrap(), None).await
+    };
+    let forged = || note("forged").into_bytes();
+    let from_log = |log: FromLog| Envelope { log: Some(log), ..Envelope::default() }.wrap(forged());
+
+    // Another site's subject, the office's, and its own with a false origin.
+    for subject in ["sales.south", "prices.tea"] {
+        assert_eq!(rule(deliver(subject, forged()).await), "subject");
+    }
+    let of_south = FromLog { site: Some("south".parse().unwrap()), ..FromLog::default() };
+    assert_eq!(rule(deliver("sales.north", from_log(of_south)).await), "site");
+    let passed_on = Envelope { published_by: Some(honest), ..Envelope::default() };
+    assert_eq!(rule(deliver("sales.south", passed_on.wrap(forged())).await), "speaker");
+    let of_app = Envelope { app: Some("other".parse().unwrap()), ..Envelope::default() };
+    let refusal = deliver("sales.north", of_app.wrap(forged())).await.unwrap_err();
+    assert!(refusal.message.contains("is `private`"), "{refusal}");
+
+    // The ids of south's database, of its node, and of that node's log.
+    for publisher in
+        [writer, honest, Stamp::publisher_on_node(honest, &"chain/sales".parse().unwrap())]
+    {
+        let id = MessageId { publisher, sequence: 2 };
+        let stamp = Stamp { id, floor: 2, deadline: None, is_again: false };
+        assert_eq!(rule(deliver("sales.north", stamp.wrap(&forged())).await), "speaker");
+        let bookmark = FromLog { bookmark: Some(id), ..FromLog::default() };
+        assert_eq!(rule(deliver("sales.north", from_log(bookmark)).await), "speaker");
+    }
+
+    // Live messages and requests, in the form of each version, and as if they were relayed from south.
+    let live = LiveMessage { subject: "sales.south".parse().unwrap(), body: forged() };
+    let live = wire::encode(&live).unwrap();
+    for function in ["handle-live", "handle-live@chain", "handle-request", "handle-request@"] {
+        assert_eq!(rule(call(function, live.clone(), None).await), "subject");
+        let relay =
+            Relay { to: office.id().parse().unwrap(), call: 1, path: vec![honest], proof: None };
+        let relayed = call(function, live.clone(), Some(relay)).await;
+        assert_eq!(relayed.unwrap_err().kind, ErrorKind::NotAllowed);
+    }
+    let denied = office.written("call-denied", |entry| entry["from"] == liar.id()).await;
+    assert!(denied["why"].to_string().contains("sales.south"), "{denied}");
+
+    // Its own sale counts, and so do south's next ones: a row, a scheduled one, and an operator's two.
+    deliver("sales.north", note("own").into_bytes()).await.unwrap();
+    sell("second").await;
+    let mut seen = "first@south own@north second@south".to_owned();
+    has_seen(chain, &seen).await;
+    let later = format!("\"schedule key +1 sales.south {}\"", note("more"));
+    for command in [
+        &["call", "chain/till", "run", &later][..],
+        &["publish", "sales.south", &note("more"), "--durable"],
+        &["publish", "sales.south", &note("more")],
+    ] {
+        chain.as_admin(south, command).await.ok();
+        seen += " more@south";
+        has_seen(chain, &seen).await;
+    }
+
+    // It announces a subscriber that it may not run, and is sent nothing.
+    liar.knows(office, 1).await;
+    let key = RecordKey::App("chain".parse().unwrap());
+    let app = liar.mesh.records().get(&key).unwrap().version.at;
+    let components = [("chain/auditor".parse().unwrap(), Declaration { app, config: 0 })].into();
+    liar.mesh.say_runs(&Runs { components, ..Runs::default() }).unwrap();
+    eventually("the office has heard it", PATIENCE, async || {
+        let nodes = office.nodes().await;
+        holds(nodes.get(&liar.id()).is_some_and(|node| !node.runs.is_empty()), nodes)
+    })
+    .await;
+    chain.as_admin(office, &["publish", "audits", "secret", "--durable"]).await.ok();
+    prints(chain, office, &["outbox"], "no reachable node runs its subscriber").await;
+
+    // Another app can have neither its subjects nor, in turn, take them away.
+    let other =
+        "app = \"other\"\n[provider.all]\ncontract = \"wattle:messaging\"\nsubjects = [\">\"]\n";
+    let said = apply(chain, other).await.refused();
+    assert!(said.contains("`chain` keeps to itself"), "{said}");
+    apply(chain, &APP.replace("private = true", "")).await.ok();
+    let said = apply(chain, &format!("private = true\n{other}")).await.refused();
+    assert!(said.contains("can't be `private`"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() {
+    let chain = &Chain::start().await;
+    let Chain { office, south, .. } = chain;
+    let granted = APP.replace("\"sales.{site}\"", "\"sales.{site}\", \"sales.all\"");
+    apply(chain, &granted).await.ok();
+    run(chain, south, "chain/till", "SELECT 1", "ok(").await;
+
+    // Its handler fails until the table exists.
+    chain.as_admin(south, &["publish", "sales.all", &note("old"), "--durable"]).await.ok();
+    apply(chain, APP).await.ok();
+    prints(chain, south, &["outbox"], "the message is refused").await;
+    run(chain, office, "chain/office", "CREATE TABLE IF NOT EXISTS seen (what text)", "ok(").await;
+    chain.as_admin(south, &["publish", "sales.south", &note("new"), "--durable"]).await.ok();
+    has_seen(chain, "new@south").await;
+
+    apply(chain, &granted).await.ok();
+    has_seen(chain, "new@south old@south").await;
+}
