@@ -34,6 +34,7 @@ mod publisher;
 mod queue_limits;
 mod replica_range;
 mod replication;
+mod report_kind;
 mod resealed_keys;
 mod restore_order;
 mod retries;
@@ -94,6 +95,7 @@ pub use publisher::{Publisher, PublisherRule, SignedComponent};
 pub use queue_limits::{QueueLimits, Retention};
 pub use replica_range::ReplicaRange;
 pub use replication::{Replication, ReplicationMode};
+pub use report_kind::ReportKind;
 pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use restore_order::{
     RestoreAction, RestoreOrder, RestorePreview, RestoreReport, RestoreReports, RestoreState,
@@ -344,12 +346,6 @@ impl Record {
 
     fn check_shape(&self, size: usize) -> Result<(), RecordError> {
         let in_bounds = match (&self.key, &self.body) {
-            (key, _)
-                if HomeClaims::is_foreign(key, self.version.writer)
-                    || RestoreReports::is_foreign(key, self.version.writer) =>
-            {
-                Err(BoundsError::ForeignClaims)
-            }
             (RecordKey::App(name), RecordBody::App(app)) if *name == app.name => app.check_plain(),
             (RecordKey::Link(_), RecordBody::Link(link)) => link.options.check(),
             (RecordKey::Config(_), RecordBody::Config(config)) => {

@@ -102,9 +102,6 @@ pub enum BoundsError {
     /// The summary of a cell does not list its writer.
     #[error("its writer is not a member of that cell")]
     ForeignWriter,
-    /// The claims about the homes of stores, or the reports on their restores, are not those of their writer.
-    #[error("only the node that it is about may write it")]
-    ForeignClaims,
     /// A node in the summary of a cell has too many addresses.
     #[error("a node has more than {} addresses", Summary::MAX_ADDRESSES)]
     TooManyAddresses,

@@ -2,11 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
-use crate::id::{CellName, LocalName, NodeId};
+use super::{Record, RecordBody, RecordKey, ReportKind};
+use crate::id::{CellName, NodeId};
 
-/// The name of this kind of record.
-const KIND: &str = "site-drain";
+const KIND: ReportKind = ReportKind::Drain;
 
 /// The progress of one node after the closing of its site. It is a record so that a bundle carries it too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,12 +19,7 @@ pub struct DrainReport {
 impl DrainReport {
     /// The key of the report of `node`.
     pub fn key(node: NodeId) -> RecordKey {
-        RecordKey::Other(Box::new(OtherKey {
-            kind: LocalName::fixed(KIND),
-            right: Right::Member,
-            kept: Kept::Latest,
-            name: node.to_string(),
-        }))
+        KIND.key(node)
     }
 
     /// Whether nothing remains.
@@ -35,16 +29,18 @@ impl DrainReport {
 
     /// The body of its record.
     pub fn to_body(&self) -> RecordBody {
-        RecordBody::Open(Box::new(Open::new(LocalName::fixed(KIND), self)))
+        KIND.body(self)
     }
 
     /// The report in `record`, if its writer has made it about itself at `site`. A machine that was moved out of a
     /// closing site still has that report, which says nothing about its sales since.
     pub fn of(record: &Record, site: &CellName) -> Option<Self> {
-        let RecordBody::Open(open) = &record.body else { return None };
-        let is_own = record.key == Self::key(record.version.writer);
-        let report: Self = serde_json::from_slice(&open.bytes).ok()?;
-        (is_own && report.site == *site).then_some(report)
+        Self::of_any_site(record).filter(|report| report.site == *site)
+    }
+
+    /// The report in `record`, if its writer has made it about itself.
+    pub fn of_any_site(record: &Record) -> Option<Self> {
+        KIND.read(record)
     }
 }
 

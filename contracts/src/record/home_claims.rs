@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, ProviderSpec, Record, RecordBody, RecordKey, Right};
-use crate::id::{ComponentId, Labels, LocalName, NodeId};
+use super::{OtherKey, ProviderSpec, Record, RecordBody, RecordKey, ReportKind};
+use crate::id::{ComponentId, Labels, NodeId};
 
 /// The site of a store: a value of the label that its `per` names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -133,48 +133,27 @@ impl ProviderSpec {
 }
 
 impl HomeClaims {
-    /// The kind of this record.
-    pub const KIND: &str = "store-homes";
-
-    /// The kind of the record of a relabelled node, which must reach all cells.
-    pub const RELABELLED_KIND: &str = "relabelled-store-homes";
-
     /// The size above which no role is added, in bytes. The rest of a record is left for changes of roles.
     const FULL_BYTES: usize = OtherKey::MAX_BYTES_BY_MEMBER * 3 / 4;
 
     /// Whether records of `key` hold claims.
     pub fn is_key(key: &RecordKey) -> bool {
-        matches!(key, RecordKey::Other(key) if key.right == Right::Member
-            && [Self::KIND, Self::RELABELLED_KIND].contains(&key.kind.as_str()))
-    }
-
-    /// Whether `key` is that of another node's claims, which `writer` may neither replace nor delete.
-    pub(super) fn is_foreign(key: &RecordKey, writer: NodeId) -> bool {
-        Self::is_key(key)
-            && matches!(key, RecordKey::Other(key) if key.name != writer.to_string() || key.kept != Kept::Latest)
+        ReportKind::Homes.is_key(key) || ReportKind::RelabelledHomes.is_key(key)
     }
 
     /// Converts the claims to the record of `node`.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
-        let kind = if self.is_relabelled { Self::RELABELLED_KIND } else { Self::KIND };
-        let kind = LocalName::fixed(kind);
-        let body = RecordBody::Open(Box::new(Open::new(kind.clone(), self)));
-        let key =
-            OtherKey { kind, right: Right::Member, kept: Kept::Latest, name: node.to_string() };
-        (RecordKey::Other(Box::new(key)), body)
+        let kind = if self.is_relabelled { ReportKind::RelabelledHomes } else { ReportKind::Homes };
+        (kind.key(node), kind.body(self))
     }
 
     /// The writer's claims, if `record` is of this kind. Each record is parsed once.
     pub fn of(record: &Record) -> Option<&Arc<Self>> {
-        let RecordBody::Open(open) = &record.body else { return None };
         if !Self::is_key(&record.key) {
             return None;
         }
-        record
-            .read
-            .1
-            .get_or_init(|| serde_json::from_slice(&open.bytes).ok().map(Arc::new))
-            .as_ref()
+        let parse = || ReportKind::of(&record.key)?.read::<Self>(record).map(Arc::new);
+        record.read.1.get_or_init(parse).as_ref()
     }
 
     /// The instance of `store` whose home this node is. There is at most one, since the data is kept under the store's name.
@@ -215,7 +194,7 @@ mod tests {
     use crate::record::Hlc;
 
     #[test]
-    fn claims_round_trip_and_only_their_node_writes_them() {
+    fn claims_round_trip_and_count_only_from_their_node() {
         let [own, other] = [1, 2].map(|seed| SigningKey::from_seed([seed; 32]).unwrap());
         let (node, at) = (NodeId::from_bytes(own.public()), Hlc { millis: 5, counter: 0 });
         let labels = Labels::from([("cell".into(), "north".into())]);
@@ -226,7 +205,6 @@ mod tests {
         let (key, body) = claims.to_record(node);
         let record = Record::sign(&own, key.clone(), at, body.clone()).unwrap();
         assert_eq!(HomeClaims::of(&record).map(Arc::as_ref), Some(&claims));
-        Record::sign(&other, key.clone(), at, body).unwrap_err();
-        Record::sign(&other, key, at, RecordBody::Tombstone).unwrap_err();
+        assert_eq!(HomeClaims::of(&Record::sign(&other, key, at, body).unwrap()), None);
     }
 }

@@ -3,13 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    ConfigKey, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, SealedKey, Version,
-};
-use crate::id::{LocalName, NodeId};
+use super::{ConfigKey, OtherKey, Record, RecordBody, RecordKey, ReportKind, SealedKey, Version};
+use crate::id::NodeId;
 
-/// The name of this kind of record.
-const KIND: &str = "resealed-keys";
+const KIND: ReportKind = ReportKind::ResealedKeys;
 
 /// The re-sealed keys of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,19 +29,13 @@ pub struct ResealedKey {
 impl ResealedKeys {
     /// The key of the record of `node`.
     pub fn key(node: NodeId) -> RecordKey {
-        let (kind, name) = (LocalName::fixed(KIND), node.to_string());
-        RecordKey::Other(Box::new(OtherKey {
-            kind,
-            right: Right::Member,
-            kept: Kept::Latest,
-            name,
-        }))
+        KIND.key(node)
     }
 
     /// Converts the keys to the body of a record, after dropping the last ones until the rest fits.
     pub fn fit_into_body(&mut self) -> RecordBody {
         loop {
-            let open = Open::new(LocalName::fixed(KIND), self);
+            let open = KIND.payload(self);
             if open.bytes.len() <= OtherKey::MAX_BYTES_BY_MEMBER || self.keys.pop().is_none() {
                 return RecordBody::Open(Box::new(open));
             }
@@ -53,9 +44,7 @@ impl ResealedKeys {
 
     /// Parses the keys from a record, if it is of this kind and its node wrote it.
     pub fn of(record: &Record) -> Option<Self> {
-        let RecordBody::Open(open) = &record.body else { return None };
-        let is_own = record.key == Self::key(record.version.writer);
-        is_own.then(|| serde_json::from_slice(&open.bytes).ok())?
+        KIND.read(record)
     }
 }
 

@@ -7,16 +7,15 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    App, Kept, Migration, Open, OtherKey, Record, RecordBody, RecordKey, Right, StoreInstance,
-    StoreSite,
+    App, Kept, Migration, Open, OtherKey, Record, RecordBody, RecordKey, ReportKind, Right,
+    StoreInstance, StoreSite,
 };
 use crate::id::{ComponentId, Digest, LocalName, NodeId};
 use crate::store_identity::Incarnation;
 use crate::trust::UnixMillis;
 
-/// The names of the two kinds of record.
+/// The name of the kind of an order.
 const ORDER: &str = "restore-order";
-const REPORT: &str = "restore-report";
 
 /// The order for one store. It never changes: at the sites that it covers, a later one about the same files takes its place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -269,18 +268,7 @@ impl RestoreReports {
 
     /// The key of the reports of `node`.
     pub fn key(node: NodeId) -> RecordKey {
-        RecordKey::Other(Box::new(OtherKey {
-            kind: LocalName::fixed(REPORT),
-            right: Right::Member,
-            kept: Kept::Latest,
-            name: node.to_string(),
-        }))
-    }
-
-    /// Whether `key` is that of another node's reports, which `writer` may neither replace nor delete.
-    pub(super) fn is_foreign(key: &RecordKey, writer: NodeId) -> bool {
-        matches!(key, RecordKey::Other(other) if other.kind.as_str() == REPORT)
-            && *key != Self::key(writer)
+        ReportKind::Restores.key(node)
     }
 
     /// Halves the longest previews until it fits into a record.
@@ -302,13 +290,11 @@ impl RestoreReports {
 
     /// The body of its record.
     pub fn to_body(&self) -> RecordBody {
-        RecordBody::Open(Box::new(Open::new(LocalName::fixed(REPORT), self)))
+        ReportKind::Restores.body(self)
     }
 
     /// The writer's reports, if `record` is of this kind and under the writer's own key.
     pub fn of(record: &Record) -> Option<Self> {
-        let RecordBody::Open(open) = &record.body else { return None };
-        let is_own = open.kind.as_str() == REPORT && record.key == Self::key(record.version.writer);
-        is_own.then(|| serde_json::from_slice(&open.bytes).ok())?
+        ReportKind::Restores.read(record)
     }
 }

@@ -7,10 +7,10 @@ use std::num::NonZeroU64;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, TrialSubject, UpdatePolicy,
+    Hlc, OtherKey, Record, RecordBody, RecordKey, ReportKind, TrialSubject, UpdatePolicy,
     ValueRevisions, WindowOverrides, WindowWait,
 };
-use crate::id::{AppName, ConfigName, LocalName, NodeId};
+use crate::id::{AppName, ConfigName, NodeId};
 
 /// The nodes that prove a version together, and roll back together: a site, or the nodes of the shared components.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub struct SitePlan {
     /// The offline cells that are units of their own, whatever their value of that label is.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub offline: BTreeSet<String>,
+    /// The central cells of a hardened mesh, if every other cell is a unit of its own, whatever runs there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub central: Option<BTreeSet<String>>,
     /// The known pilots, for which the other units wait; `None` if nobody waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pilots: Option<BTreeSet<RolloutUnit>>,
@@ -90,6 +93,7 @@ impl SitePlan {
         Self {
             label,
             offline: BTreeSet::new(),
+            central: None,
             pilots: None,
             is_released: false,
             retries: BTreeMap::new(),
@@ -209,7 +213,7 @@ pub struct SiteVerdict {
     pub is_provisional: bool,
 }
 
-/// A node's reports as a pilot. Unlike its other verdicts, they reach every site.
+/// A node's reports as a pilot, and in a hardened mesh its failures. Unlike its other verdicts, they reach every site.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PilotVerdicts {
     /// The report for each app.
@@ -230,28 +234,23 @@ pub struct PilotVerdict {
 }
 
 impl PilotVerdicts {
-    /// The name of this kind of record.
-    pub const KIND: &str = "pilot-verdict";
-
     /// Converts the reports to the record of `node`. If they don't all fit, the last apps are left out, and their
     /// updates wait.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
-        let kind = LocalName::fixed(Self::KIND);
+        let kind = ReportKind::PilotVerdicts;
         let mut kept = self.clone();
         let body = loop {
-            let body = Open::new(kind.clone(), &kept);
+            let body = kind.payload(&kept);
             if body.bytes.len() <= OtherKey::MAX_BYTES_BY_MEMBER || kept.apps.pop_last().is_none() {
                 break body;
             }
         };
-        let key =
-            OtherKey { kind, right: Right::Member, kept: Kept::Latest, name: node.to_string() };
-        (RecordKey::Other(Box::new(key)), RecordBody::Open(Box::new(body)))
+        (kind.key(node), RecordBody::Open(Box::new(body)))
     }
 
     /// Parses the writer's reports from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
-        super::update_verdicts::own_report(record, Self::KIND)
+        ReportKind::PilotVerdicts.read(record)
     }
 }
 

@@ -3,14 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, StoreInstance};
+use super::{OtherKey, Record, RecordBody, RecordKey, ReportKind, StoreInstance};
 use crate::consensus::Lineage;
-use crate::id::{ComponentId, Digest, LocalName, NodeId};
+use crate::id::{ComponentId, Digest, NodeId};
 use crate::store_identity::Incarnation;
 use crate::trust::UnixMillis;
 
-/// The name of this kind of record.
-const KIND: &str = "store-epochs";
+const KIND: ReportKind = ReportKind::StoreEpochs;
 
 /// The content of one record. A node spreads its stores over [`Self::SHARDS`] of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,17 +71,12 @@ impl StoreEpochs {
 
     /// The key of a record of `node`.
     pub fn key(node: NodeId, shard: u8) -> RecordKey {
-        RecordKey::Other(Box::new(OtherKey {
-            kind: LocalName::fixed(KIND),
-            right: Right::Member,
-            kept: Kept::Latest,
-            name: format!("{node}/{shard}"),
-        }))
+        KIND.key_of_part(node, shard)
     }
 
     /// Whether records of `key` are of this kind.
     pub fn is_key(key: &RecordKey) -> bool {
-        matches!(key, RecordKey::Other(key) if key.right == Right::Member && key.kind.as_str() == KIND)
+        KIND.is_key(key)
     }
 
     /// Whether it fits into a record.
@@ -92,16 +86,12 @@ impl StoreEpochs {
 
     /// The body of its record.
     pub fn to_body(&self) -> RecordBody {
-        RecordBody::Open(Box::new(Open::new(LocalName::fixed(KIND), self)))
+        KIND.body(self)
     }
 
     /// The writer's statements, if `record` is of this kind and under one of the writer's own keys.
     pub fn of(record: &Record) -> Option<Self> {
-        let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
-            return None;
-        };
-        let is_own = || key.name.starts_with(&format!("{}/", record.version.writer));
-        (Self::is_key(&record.key) && is_own()).then(|| serde_json::from_slice(&open.bytes).ok())?
+        KIND.read(record)
     }
 }
 

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
+use super::{Record, RecordBody, RecordKey, ReportKind};
 use crate::id::{AppName, Labels, LocalName, NodeId};
 use crate::trust::UnixMillis;
 
-/// The name of this kind of record.
-const KIND: &str = "timer-runs";
+const KIND: ReportKind = ReportKind::TimerRuns;
 
 /// One node's runs of the timers of one app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,29 +69,17 @@ impl TimerRun {
 impl TimerRuns {
     /// Whether records of `key` hold timer runs.
     pub fn is_key(key: &RecordKey) -> bool {
-        matches!(key, RecordKey::Other(key) if key.right == Right::Member && key.kind.as_str() == KIND)
+        KIND.is_key(key)
     }
 
     /// Converts the runs to the record of `node`. It describes the node itself, so any member may write it.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
-        let key = OtherKey {
-            kind: LocalName::fixed(KIND),
-            right: Right::Member,
-            kept: Kept::Latest,
-            name: format!("{node}/{}", self.app),
-        };
-        let body = Open::new(LocalName::fixed(KIND), self);
-        (RecordKey::Other(Box::new(key)), RecordBody::Open(Box::new(body)))
+        (KIND.key_of_part(node, &self.app), KIND.body(self))
     }
 
     /// Parses the writer's runs from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
-        let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
-            return None;
-        };
-        let is_of_kind = key.kind.as_str() == KIND && open.kind.as_str() == KIND;
-        let is_report = is_of_kind && key.right == Right::Member;
-        is_report.then(|| serde_json::from_slice(&open.bytes).ok())?
+        KIND.read(record)
     }
 }
 

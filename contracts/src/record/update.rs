@@ -81,6 +81,11 @@ impl Update {
 }
 
 impl App {
+    /// This version, and the previous one if it has an update.
+    pub fn with_previous(&self) -> impl Iterator<Item = &App> {
+        [self].into_iter().chain(self.update.as_ref().map(|update| &*update.previous))
+    }
+
     /// Identifies the version of a component, with its links and regardless of its placement.
     pub fn component_version(&self, name: &LocalName) -> Option<String> {
         let spec = self.components.get(name)?;

@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, SiteVerdict, TimerRun};
+use super::{OtherKey, Record, RecordBody, RecordKey, ReportKind, SiteVerdict, TimerRun};
 use crate::id::{AppName, LocalName, NodeId};
 use crate::trust::UnixMillis;
 
-/// The name of this kind of record.
-const KIND: &str = "update-verdicts";
+const KIND: ReportKind = ReportKind::UpdateVerdicts;
 
 /// One node's verdicts on the last update of each app that it took part in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,15 +95,9 @@ impl UpdateVerdicts {
     /// may write it. If they don't all fit, the oldest are dropped, starting with those without a
     /// failure: dropping a failure would bring the failed version back.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
-        let key = OtherKey {
-            kind: LocalName::fixed(KIND),
-            right: Right::Member,
-            kept: Kept::Latest,
-            name: node.to_string(),
-        };
         let mut kept = self.clone();
         let body = loop {
-            let body = Open::new(LocalName::fixed(KIND), &kept);
+            let body = KIND.payload(&kept);
             let oldest = kept.apps.iter().min_by_key(|(_, one)| (one.failure.is_some(), one.at));
             match oldest.map(|(app, _)| app.clone()) {
                 Some(app) if body.bytes.len() > OtherKey::MAX_BYTES_BY_MEMBER => {
@@ -114,24 +106,13 @@ impl UpdateVerdicts {
                 _ => break body,
             }
         };
-        (RecordKey::Other(Box::new(key)), RecordBody::Open(Box::new(body)))
+        (KIND.key(node), RecordBody::Open(Box::new(body)))
     }
 
     /// Parses the writer's verdicts from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
-        own_report(record, KIND)
+        KIND.read(record)
     }
-}
-
-/// Parses a record of this `kind` that a node has written about itself.
-pub(super) fn own_report<T: DeserializeOwned>(record: &Record, kind: &str) -> Option<T> {
-    let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
-        return None;
-    };
-    let is_of_kind = key.kind.as_str() == kind && open.kind.as_str() == kind;
-    // A record under another node's name would give the writer a second vote.
-    let is_own = || key.right == Right::Member && key.name == record.version.writer.to_string();
-    (is_of_kind && is_own()).then(|| serde_json::from_slice(&open.bytes).ok())?
 }
 
 #[cfg(test)]
@@ -162,12 +143,7 @@ mod tests {
         }
         assert_eq!(read.get(&name(5)), None);
 
-        let other = RecordKey::Other(Box::new(OtherKey {
-            kind: LocalName::fixed(KIND),
-            right: Right::Member,
-            kept: Kept::Latest,
-            name: NodeId::from_bytes([1; 32]).to_string(),
-        }));
+        let other = KIND.key(NodeId::from_bytes([1; 32]));
         let body = record.body.clone();
         let foreign = Record::sign(&key, other, Hlc { millis: 5, counter: 0 }, body).unwrap();
         assert_eq!(UpdateVerdicts::of(&foreign), None);

@@ -6,15 +6,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, Window};
+use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, ReportKind, Right, Window};
 use crate::id::{CellName, Digest, LocalName, NodeId, PublisherKey};
 use crate::trust::UnixMillis;
 
 /// The names of the kinds of records.
 const KIND: &str = "upgrade";
 const WAIVER_KIND: &str = "upgrade-window-waiver";
-const REPORT_KIND: &str = "upgrade-report";
-const OUTCOME_KIND: &str = "upgrade-outcome";
 
 /// The release that nodes are to run. It gives code execution on them, so only admins and the authority may write it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,34 +206,34 @@ impl WindowWaiver {
 impl UpgradeReport {
     /// The key of the report of `node`.
     pub fn key(node: NodeId) -> RecordKey {
-        member_key(REPORT_KIND, node)
+        ReportKind::Upgrade.key(node)
     }
 
     /// The body of its record.
     pub fn to_body(&self) -> RecordBody {
-        RecordBody::Open(Box::new(Open::new(LocalName::fixed(REPORT_KIND), self)))
+        ReportKind::Upgrade.body(self)
     }
 
     /// Parses the writer's report from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
-        super::update_verdicts::own_report(record, REPORT_KIND)
+        ReportKind::Upgrade.read(record)
     }
 }
 
 impl UpgradeOutcome {
     /// The key of the statement of `node`.
     pub fn key(node: NodeId) -> RecordKey {
-        member_key(OUTCOME_KIND, node)
+        ReportKind::UpgradeOutcome.key(node)
     }
 
     /// The body of its record.
     pub fn to_body(&self) -> RecordBody {
-        RecordBody::Open(Box::new(Open::new(LocalName::fixed(OUTCOME_KIND), self)))
+        ReportKind::UpgradeOutcome.body(self)
     }
 
     /// Parses the writer's statement from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
-        super::update_verdicts::own_report(record, OUTCOME_KIND)
+        ReportKind::UpgradeOutcome.read(record)
     }
 }
 
@@ -300,15 +298,6 @@ fn admin_key(kind: &'static str) -> RecordKey {
         right: Right::Admin,
         kept: Kept::History,
         name: "wattle".into(),
-    }))
-}
-
-fn member_key(kind: &'static str, node: NodeId) -> RecordKey {
-    RecordKey::Other(Box::new(OtherKey {
-        kind: LocalName::fixed(kind),
-        right: Right::Member,
-        kept: Kept::Latest,
-        name: node.to_string(),
     }))
 }
 

@@ -52,6 +52,7 @@ pub mod role;
 mod tests;
 mod transit;
 mod trust;
+pub mod vetting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -139,6 +139,17 @@ impl DesiredState {
         labels: &Labels,
         in_force: impl Fn(&App) -> Option<InForce>,
     ) -> Self {
+        Self::of_apps(me, records, labels, in_force, None)
+    }
+
+    /// Like [`Self::of_node`], with `only` these apps.
+    fn of_apps<'a>(
+        me: Option<NodeId>,
+        records: impl IntoIterator<Item = &'a Record>,
+        labels: &Labels,
+        in_force: impl Fn(&App) -> Option<InForce>,
+        only: Option<&BTreeSet<AppName>>,
+    ) -> Self {
         let mut claims = HomeDirectoryBuilder::default();
         let (mut apps, mut links) = (BTreeMap::new(), Vec::new());
         let mut updates: BTreeMap<AppName, AppUpdate> = BTreeMap::new();
@@ -153,6 +164,11 @@ impl DesiredState {
         let mut unlocalized = BTreeMap::new();
         let mut declarations = Vec::new();
         for record in records {
+            claims.add(record);
+            if only.zip(app_of(&record.key)).is_some_and(|(only, app)| !only.contains(app)) {
+                continue;
+            }
+
             let version = record.version;
             if let Some(app) = record.app() {
                 declarations.push(record);
@@ -172,7 +188,6 @@ impl DesiredState {
                 apps.insert(app.name.clone(), (app, version));
                 continue;
             }
-            claims.add(record);
             offline_sites.add(record);
             closed_sites.add(record);
             site_titles.add(record);
@@ -202,7 +217,7 @@ impl DesiredState {
         let mut all =
             apps.values().map(|(app, _)| app).chain(updates.values().map(|one| &one.declared));
         let is_needed = claims.has_claims() || all.any(has_elected);
-        let homes = Arc::new(if is_needed { claims.build() } else { HomeDirectory::default() });
+        let homes = Arc::new(if is_needed { claims.build(me) } else { HomeDirectory::default() });
         let elected = apps.iter_mut().map(|(name, (app, _))| {
             let update = updates.get(name).filter(|update| update.outcome.is_mixed());
             let declared = update.map(AppUpdate::tried);
@@ -272,13 +287,11 @@ impl DesiredState {
         // Apps with two versions share their tables.
         let mixed = self.updates.iter().filter(|(_, update)| update.is_mixed());
         changed.extend(mixed.map(|(name, _)| name.clone()));
-        let is_read =
-            |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));
         let mut declarations: Vec<&Record> = Vec::new();
         let records = records
             .into_iter()
             .inspect(|record| declarations.extend(record.app().map(|_| *record)));
-        let mut read = Self::of_node(self.me, records.filter(is_read), &self.labels, in_force);
+        let mut read = Self::of_apps(self.me, records, &self.labels, in_force, Some(&changed));
         read.deletions.extend(declarations.iter().flat_map(|it| it.preceding_deletions()).cloned());
         let reservations = Reservations::new(declarations);
 

@@ -32,6 +32,7 @@
 //!
 //! For replication between cells, see [`remote_peers`] and [`metered_peers`]. A leaf holds only a
 //! part of the records ([`leaves`]). A node that is new at its site finds out when it has them ([`site_wait`]).
+//! A [`hardened`] mesh goes by the roster wherever a cell could misstate its role.
 //!
 //! **The driver's duties.** For each batch of outputs, first make every [`Output::Persist`]
 //! durable, atomically, and then execute the rest. So nothing is acknowledged, shown or forwarded
@@ -50,6 +51,7 @@ mod catch_up;
 mod disseminate;
 mod future;
 mod hand_over;
+mod hardened;
 mod import;
 mod leaf_mark;
 mod leaves;
@@ -275,6 +277,11 @@ impl Records {
         mut body: RecordBody,
     ) -> Result<Record, RecordError> {
         self.mark(&key, &mut body);
+        // A later certificate need not follow the date of an earlier one's record, which may have no successor.
+        if self.set.get(&key).is_some_and(|known| self.certificate_order(&body, known).is_gt()) {
+            return Record::sign(signer, key, self.clock.now(wall), body);
+        }
+
         let at = match &body {
             RecordBody::Renewed(certificate) => certificate_hlc(certificate),
             _ => self.next_reading(wall, &key),
@@ -303,10 +310,10 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) -> Result<(), RecordRefusal> {
-        if let Some(known) = self.set.version(&record.key)
-            && known >= record.version
+        if let Some(known) = self.set.get(&record.key)
+            && self.order(&record, known).is_le()
         {
-            return Err(RecordRefusal::Older { key: record.key, known });
+            return Err(RecordRefusal::Older { key: record.key, known: known.version });
         }
         // The caller is told that the record is refused, so it must not be held back and take
         // effect unexpectedly later.
@@ -337,7 +344,7 @@ impl Records {
             return;
         }
         let (moment, before) = ((now, wall), out.len());
-        self.set.select(&self.scope_with(from));
+        self.set.select(&self.selection_with(from));
         match message {
             RecordMessage::Push { current, lost } => {
                 self.pushed(moment, from, current, lost, rng, out);
@@ -482,7 +489,7 @@ impl Records {
             self.asked = Some((to, now));
         }
         let root =
-            if self.awaits_records() { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
+            if self.awaits_records() { NO_ROOT } else { self.root_of(&self.selection_with(to)) };
         let message = RecordMessage::Root(root);
         out.push(Output::Send { to, message });
     }

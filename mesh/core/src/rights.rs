@@ -24,8 +24,10 @@ mod error;
 mod exposed_invitations;
 mod grace;
 mod node_key_rotation;
+mod reports;
 mod role;
 mod sites;
+mod subjects;
 
 use authority::RotatedKey;
 pub use bound_labels::{BoundLabels, RESERVED_LABEL_PREFIX};
@@ -34,6 +36,7 @@ pub use error::{NotAMember, Unauthorized};
 pub use grace::{GRACE_PERIOD, Verifier};
 use node_key_rotation::KeyReplaced;
 pub use node_key_rotation::MAX_CHAINED_ROTATIONS;
+pub use reports::Overreach;
 pub use role::{NoRole, Role};
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,6 +18,9 @@
 //! that the unit ran, with its own deadline and its own rollback (`site`). Only the pilots' reports cross units.
 //! A changed value of a site starts such a trial there (`values`).
 //!
+//! A verdict counts only for its writer's unit (`trust`). In a hardened mesh, a site that is not central shares its unit
+//! with no other, so an app without sites gets them if it may run there.
+//!
 //! Bounds: one update of each app, two records of verdicts of each node, and [`MAX_KEPT_VERSIONS`] of each app with
 //! sites.
 
@@ -35,6 +38,7 @@ mod probe;
 mod report;
 mod site;
 mod trial;
+mod trust;
 mod unit;
 mod values;
 mod verdicts;
@@ -66,6 +70,7 @@ pub use report::{
 use site::SiteTrial;
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
+use trust::Screen;
 pub use unit::site_label;
 use verdicts::Verdicts;
 pub use window::{NextSwitch, PlannedSwitch, planned_switches};
@@ -150,6 +155,7 @@ pub struct Rollouts {
     me: NodeId,
     /// The verdicts of each node. This node's own are ahead of the records.
     verdicts: Verdicts,
+    screen: Screen,
     trials: BTreeMap<AppName, Trial>,
     /// The trial in this node's unit, for each app with sites.
     sites: BTreeMap<AppName, SiteTrial>,
@@ -189,6 +195,7 @@ impl Rollouts {
         Self {
             me,
             verdicts: Verdicts::default(),
+            screen: Screen::default(),
             trials: BTreeMap::new(),
             sites: BTreeMap::new(),
             shelves: BTreeMap::new(),
@@ -232,6 +239,8 @@ impl Rollouts {
     /// Handles a node's stored verdicts. This node's own are from an earlier run, or have just been
     /// written. Returns whether they may change what is in force here.
     pub fn handle_verdicts(&mut self, node: NodeId, mut report: UpdateVerdicts) -> bool {
+        self.screen_report(node, &mut report);
+
         let mut known = self.verdicts.of_node(node).apps;
         if node == self.me {
             if report.apps.iter().all(|(app, verdict)| known.get(app) == Some(verdict)) {
@@ -354,6 +363,10 @@ impl Rollouts {
         if is_for_probe && is_under_way && steps.values().any(|step| step.has_turn) {
             in_force.app.providers.extend(app.providers.clone());
         }
+        if is_under_way && site.is_some_and(SiteTrial::tries_shared) {
+            let granted = steps.iter().filter(|(_, step)| step.has_turn);
+            in_force.pinned.extend(granted.map(|(name, _)| (*name).clone()));
+        }
         if let Some(site) = site {
             let serve = |(other, is_newest): &(App, bool)| {
                 other_versions::serve(&mut in_force.app, other, *is_newest, &site.labels)
@@ -371,9 +384,9 @@ impl Rollouts {
 
     /// The state of an update of `app`: the declared one of an app without sites, or the trial in one unit.
     pub fn outcome(&self, app: &AppName, update: &Update) -> Outcome {
-        let verdicts = self.verdicts.on(app, &update.id).map(|(_, verdict)| verdict);
+        let verdicts = self.verdicts.on(app, &update.id);
         let own = self.verdicts.get(self.me, app).filter(|own| own.update == update.id);
-        match Outcome::of(update, verdicts) {
+        match Outcome::on_node(self.me, self.verdicts.rights.as_deref(), update, verdicts) {
             Outcome::UnderWay if own.is_some_and(is_idle) => Outcome::Done,
             outcome => outcome,
         }
@@ -471,7 +484,7 @@ impl Rollouts {
     fn report_as_pilot(&mut self, now: Time, out: &mut Vec<Output>) {
         let reports = self.sites.iter();
         let apps =
-            reports.filter_map(|(app, site)| Some((app.clone(), site.pilot_verdict(self, app)?)));
+            reports.filter_map(|(app, site)| Some((app.clone(), site.public_verdict(self, app)?)));
         let report = PilotVerdicts { apps: apps.collect() };
         let stored = |app: &AppName| self.verdicts.pilots.get(&self.me)?.apps.get(app);
         if report.apps.iter().all(|(app, verdict)| stored(app) == Some(verdict)) {

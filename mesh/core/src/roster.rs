@@ -91,11 +91,15 @@ impl Roster {
                 roster.site_entry(&id).name = site.name;
             } else if let Some((id, _)) = OfflineSite::of(record) {
                 roster.site_entry(&id);
-            } else if let RecordKey::Cell(_) = &record.key
+            } else if let RecordKey::Cell(site) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
             {
                 // A summary alone is no site: nobody deletes it when the cell's nodes get another label.
                 for (member, sighting) in listing::entries(summary, record.version.at.written()) {
+                    if rights.is_hardened() && !rights.is_at(member.node, site) {
+                        continue;
+                    }
+
                     // After a move, two sites list the node.
                     if sightings.get(&member.node).is_none_or(|(at, _)| *at < sighting.at) {
                         let description = Description::of_labels(listing::about(&member).labels);

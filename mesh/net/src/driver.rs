@@ -33,6 +33,7 @@ use wattle_contracts::id::{Labels, NodeId};
 use wattle_mesh_core::backlog::{self, Backlogs};
 use wattle_mesh_core::cells::CellPlan;
 use wattle_mesh_core::cells::metered;
+use wattle_mesh_core::cells::vetting::VettedSummaries;
 use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::membership::clones;
 use wattle_mesh_core::node::{MeshNode, SplitCell};
@@ -149,6 +150,7 @@ pub(super) struct Driver {
     renewing: Renewing,
     slow_links: SlowLinkWatch,
     clocks: Clocks,
+    summaries: VettedSummaries,
     duplicates: Duplicates,
     /// Whether this machine's clock differs from those of others.
     wrong_clock: watch::Sender<Option<WrongClock>>,
@@ -269,7 +271,9 @@ impl Driver {
         if records.has_changed().unwrap_or(false) {
             let records = records.borrow_and_update().clone();
             self.machine.handle_declarations(records.shared());
-            self.machine.handle_summaries(records.shared());
+            let rights = self.registry.rights();
+            let summaries = self.summaries.of(records.shared(), &rights, self.cell_directory.own());
+            self.machine.handle_summaries(summaries.iter());
         }
     }
 

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wattle_contracts::audit::Head;
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
+use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::{Digest, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{CausalContext, Record, RecordBody, RecordKey};
@@ -284,6 +285,12 @@ impl Mesh {
     pub(super) async fn say_backlog(&self, backlogs: Backlogs) {
         // This only fails if the node has stopped.
         let _ = self.inner.commands.send(Command::Backlog(backlogs)).await;
+    }
+
+    /// Sends `peer` a message that bypasses this node's own records and their checks. Tests of the receiver's checks use it.
+    #[doc(hidden)]
+    pub fn send_record_message(&self, peer: NodeId, message: RecordMessage) {
+        self.inner.peers.tell(peer, Control::Records(message));
     }
 
     /// Announces that this node reads the protocol `version`.

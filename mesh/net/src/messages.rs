@@ -144,7 +144,8 @@ impl Messenger {
         let stored = store.load()?;
         let next = Outbox::next_sequence(stored.next, WallClock::default().now());
         let records = mesh.records();
-        let subscriptions = Subscriptions::declared(|| records.iter());
+        let subscriptions =
+            Subscriptions::declared_for(Some((mesh.node_id(), &*mesh.rights())), || records.iter());
         let subscriptions =
             subscriptions.with_versions(&Subscriptions::default(), |key| records.get(key));
         let (mut newest, mut failure) = (OutboxTime::default(), None);
@@ -371,7 +372,9 @@ impl Messenger {
             }
             Arc::clone(&known.1)
         };
-        let made = Subscriptions::declared(|| current.iter());
+        let mesh = &self.inner.mesh;
+        let made =
+            Subscriptions::declared_for(Some((mesh.node_id(), &*mesh.rights())), || current.iter());
         let made = made.with_versions(&before, |key| current.get(key));
         let made = if made == *before { before } else { Arc::new(made) };
         let mut known = self.inner.subscriptions.write().unwrap_or_else(PoisonError::into_inner);

@@ -139,7 +139,7 @@ impl StateRefresher {
                 before.with_changed(apps, records.actionable(), in_force, self.state.now())
             }
             None => {
-                self.updates.read(&records, restores::read(mesh));
+                self.updates.read(&records, &mesh.rights(), restores::read(mesh));
                 DesiredState::of_node(
                     Some(self.state.id()),
                     records.actionable(),

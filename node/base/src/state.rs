@@ -201,7 +201,11 @@ impl NodeState {
     /// Whether this node holds the records that are addressed to other sites.
     pub fn holds_all_sites(&self) -> bool {
         self.mesh().is_some_and(|mesh| {
-            !mesh.view().is_partial && !awaits_role(&self.cell(), mesh.records().iter())
+            let rights = mesh.rights();
+            let is_cleared = rights.hardening().is_none_or(|it| it.central.contains(&self.cell()));
+            is_cleared
+                && !mesh.view().is_partial
+                && !awaits_role(&self.cell(), mesh.records().iter())
         })
     }
 

@@ -5,12 +5,13 @@ mod kept_files;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{App, RecordKey, Version};
 use wattle_mesh_core::restores::Restores;
+use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::{InForce, KeptVersions, Rollouts};
 use wattle_mesh_net::RecordSnapshot;
 
@@ -41,8 +42,9 @@ impl Updates {
     }
 
     /// Reads the nodes' verdicts on new versions, and the `restores` that hold versions back.
-    pub fn read(&self, records: &RecordSnapshot, restores: Restores) {
+    pub fn read(&self, records: &RecordSnapshot, rights: &Arc<Rights>, restores: Restores) {
         let State { rollouts, read } = &mut *self.lock();
+        rollouts.handle_rights(rights);
         rollouts.handle_restores(restores);
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
             if read.get(&record.key) != Some(&record.version)

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{Labels, NodeId};
-use wattle_contracts::record::{LimitSpec, RecordKey, TimerRuns, Version};
+use wattle_contracts::record::{LimitSpec, Record, RecordKey, TimerRuns, Version};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
 use wattle_mesh_net::{Mesh, WallClock};
@@ -153,15 +153,21 @@ impl Driver {
         }
         let (members, records) = (self.mesh.members(self.clock.now()), self.mesh.records());
         self.members = desired.on_this_side(members, |key| records.get(key)).collect();
+        let rights = self.mesh.rights();
         let is_first = self.read.is_none();
         let read = self.read.get_or_insert_default();
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
             if read.get(&record.key) == Some(&record.version) {
                 continue;
             }
-            if let Some(report) = TimerRuns::of(record) {
-                read.insert(record.key.clone(), record.version);
-                self.timers.handle_runs(record.version.writer, &report, &mut out);
+            if let Some(mut report) = TimerRuns::of(record) {
+                let writer = record.version.writer;
+                let app = records.get(&RecordKey::App(report.app.clone())).and_then(Record::app);
+                // The rest of a report may count once a binding or an app has arrived, so it is read again.
+                if writer == self.mesh.node_id() || rights.confine_runs(writer, &mut report, app) {
+                    read.insert(record.key.clone(), record.version);
+                }
+                self.timers.handle_runs(writer, &report, &mut out);
             }
         }
         read.retain(|key, _| records.get(key).is_some());

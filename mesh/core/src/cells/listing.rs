@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{ComponentId, Labels};
+use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{CellMember, Declaration, Hlc, Summary};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
@@ -104,6 +104,17 @@ pub fn add_absent(labels: &mut Labels, mut absent: &[ListedNode], max_bytes: usi
             return;
         }
         absent = absent.get(..absent.len() * 3 / 4).unwrap_or_default();
+    }
+}
+
+/// Removes the nodes that don't pass `belongs` from `summary`, present or absent.
+pub(super) fn retain(summary: &mut Summary, belongs: impl Fn(NodeId) -> bool) {
+    summary.members.retain(|member| belongs(member.node));
+    for member in &mut summary.members {
+        let mut absent = absent_in(&member.labels);
+        absent.retain(|listed| belongs(listed.member.node));
+        member.labels.remove(ABSENT);
+        add_absent(&mut member.labels, &absent, usize::MAX);
     }
 }
 

@@ -9,8 +9,8 @@ use wattle_contracts::id::{
     CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId,
 };
 use wattle_contracts::record::{
-    App, OfflineSite, ProviderSpec, Record, RecordBody, RecordKey, Replication, ReplicationMode,
-    Summary,
+    App, Hardening, OfflineSite, ProviderSpec, Record, RecordBody, RecordKey, Replication,
+    ReplicationMode, Summary,
 };
 
 /// The hidden label in which a summary states its cell's role. The encoding of a summary can't gain a field.
@@ -102,6 +102,7 @@ impl Workloads {
     pub fn depends_on(key: &RecordKey) -> bool {
         matches!(key, RecordKey::App(_) | RecordKey::NodeKeyRotation(_))
             || OfflineSite::cell_of(key).is_some()
+            || Hardening::is_key(key)
     }
 
     /// The workloads that `records` declare.

@@ -16,7 +16,7 @@ use super::remote_cell::RemoteCell;
 const ASKS_LABEL: &str = "wattle.asks-transit";
 
 /// The hidden label that lists the cells to which a hub offers transit.
-const OFFERS_LABEL: &str = "wattle.offers-transit";
+pub(super) const OFFERS_LABEL: &str = "wattle.offers-transit";
 
 /// Maximum number of cells to which one hub offers transit. Hubs come first.
 const MAX_OFFERS: usize = 256;

@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 
 use super::MAX_AHEAD;
+use crate::rights::Rights;
 use crate::time::Time;
 
 /// A clock that is earlier than its node's certificate by more than this is wrong. A smaller
 /// difference may as well come from a wrong time zone on the machine that issued the certificate.
 const MAX_BEFORE_CERTIFICATE: Duration = Duration::from_secs(26 * 3600);
+
+/// Number of other sites from which on their clocks count in a hardened mesh. One of three never decides the median.
+const MIN_WITNESS_SITES: usize = 3;
 
 /// Evidence that this machine's clock is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +39,7 @@ impl WrongClock {
 ///
 /// Each is stored as its value at this node's start, computed with the monotonic clock. So a
 /// correction of this node's wall clock shows at once.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct OtherClocks {
     at_start: BTreeMap<NodeId, i128>,
 }
@@ -63,6 +67,27 @@ impl OtherClocks {
     /// Keeps only the clocks of these nodes.
     pub fn retain(&mut self, is_there: impl Fn(NodeId) -> bool) {
         self.at_start.retain(|node, _| is_there(*node));
+    }
+
+    /// The clocks that count for a node of the site `own`. In a hardened mesh, those are the clocks of that site and of the
+    /// central ones, and one of each other site if there are enough of them.
+    pub fn counted(&self, rights: &Rights, own: &CellName) -> Self {
+        let Some(hardening) = rights.hardening() else { return self.clone() };
+        let mut counted = Self::default();
+        let mut witnesses = BTreeMap::new();
+        for (node, reading) in &self.at_start {
+            let Some(site) = rights.site_of(*node) else { continue };
+            if site == *own || hardening.central.contains(&site) {
+                counted.at_start.insert(*node, *reading);
+            } else {
+                witnesses.insert(site, (*node, *reading));
+            }
+        }
+
+        if witnesses.len() >= MIN_WITNESS_SITES {
+            counted.at_start.extend(witnesses.into_values());
+        }
+        counted
     }
 
     /// Whether no other clock is known.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{
-    CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId,
+    AppName, CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId,
 };
 use wattle_contracts::record::{
-    HomeClaims, HomeRole, MemberBinding, ProviderSpec, RebuildSource, Record, RecordBody,
-    RecordKey, Revoked, SiteRebuild, SiteRecord as _, StoreInstance, StoreRebuild, StoreSite,
-    Version,
+    App, Hardening, HomeClaims, HomeRole, MemberBinding, ProviderSpec, RebuildSource, Record,
+    RecordBody, RecordKey, Revoked, SiteRebuild, SiteRecord as _, StoreInstance, StoreRebuild,
+    StoreSite, Version,
 };
 use wattle_contracts::trust::NodeCertificate;
 
@@ -36,7 +36,9 @@ pub struct HomeDirectory {
 #[derive(Debug, Default)]
 pub struct HomeDirectoryBuilder<'a> {
     claims: Vec<(Version, &'a Arc<HomeClaims>)>,
-    invited: BTreeMap<NodeId, &'a NodeCertificate>,
+    certificates: BTreeMap<NodeId, &'a NodeCertificate>,
+    apps: BTreeMap<&'a AppName, &'a App>,
+    hardening: Option<Hardening>,
     bindings: BTreeMap<NodeId, MemberBinding>,
     successors: BTreeMap<NodeId, NodeId>,
     revoked: BTreeSet<NodeId>,
@@ -56,10 +58,10 @@ impl<'a> HomeDirectoryBuilder<'a> {
     pub fn add(&mut self, record: &'a Record) {
         match (&record.key, &record.body) {
             (RecordKey::Membership(node), RecordBody::Membership(admitted)) => {
-                let certificate = &admitted.first_certificate;
-                self.invited
-                    .extend(certificate.invitation.is_some().then_some((*node, certificate)));
+                self.certificates.insert(*node, &admitted.first_certificate);
             }
+            (RecordKey::App(name), _) => self.apps.extend(record.app().map(|app| (name, app))),
+            (key, _) if Hardening::is_key(key) => self.hardening = Hardening::of(record),
             (key, _) if MemberBinding::is_key(key) => {
                 self.bindings.extend(MemberBinding::of(record).map(|it| (it.member, it)));
             }
@@ -81,14 +83,22 @@ impl<'a> HomeDirectoryBuilder<'a> {
         !self.claims.is_empty()
     }
 
-    /// Builds the directory.
-    pub fn build(mut self) -> HomeDirectory {
+    /// Builds the directory of the node `me`, which keeps all of its own roles.
+    pub fn build(mut self, me: Option<NodeId>) -> HomeDirectory {
         let (successors, revoked) = (self.successors, self.revoked);
         let mut this = HomeDirectory { successors, revoked, ..HomeDirectory::default() };
-        for node in self.invited.keys().chain(self.bindings.keys()) {
-            let bound = BoundLabels::new(self.invited.get(node).copied(), self.bindings.get(node));
-            this.invited.insert(this.present(*node), bound);
+        let mut uninvited = BTreeMap::new();
+        for node in self.certificates.keys().chain(self.bindings.keys()) {
+            let certificate = self.certificates.get(node).copied();
+            let binding = self.bindings.get(node);
+            let bound = BoundLabels::in_mesh(self.hardening.as_ref(), *node, certificate, binding);
+            if binding.is_some() || certificate.is_some_and(|it| it.invitation.is_some()) {
+                this.invited.insert(this.present(*node), bound);
+            } else {
+                uninvited.insert(this.present(*node), bound);
+            }
         }
+
         // Of one node's records, the last one stays: that of its present key, and else the newest.
         self.claims.sort_by_key(|(version, claims)| {
             (!this.successors.contains_key(&version.writer), claims.is_relabelled, *version)
@@ -98,9 +108,11 @@ impl<'a> HomeDirectoryBuilder<'a> {
             let mut claims = Arc::clone(claims);
             // A node can't claim its way into another site than the one that it was invited to. Its roles stay: after a
             // new invitation, it still has the data of its former site.
-            if let Some(bound) =
-                this.invited.get(&node).filter(|it| !it.labels().matches(&claims.labels))
-            {
+            let bound = this.invited.get(&node).or_else(|| uninvited.get(&node));
+            let may_differ = |it: &&BoundLabels| {
+                self.hardening.is_some() || !it.labels().matches(&claims.labels)
+            };
+            if let Some(bound) = bound.filter(may_differ) {
                 let mut labels = claims.labels.clone();
                 bound.apply(&mut labels, &CellName::of(&claims.labels));
                 if labels != claims.labels {
@@ -110,6 +122,20 @@ impl<'a> HomeDirectoryBuilder<'a> {
                 }
             }
             this.nodes.insert(node, (version, claims));
+        }
+
+        if let Some(hardening) = &self.hardening {
+            let foreign = this.foreign_roles(|node, instance| {
+                this.invited.get(&node).or_else(|| uninvited.get(&node)).is_some_and(|bound| {
+                    bound.may_hold(instance, self.apps.get(&instance.store.app).copied())
+                        || bound.site().is_some_and(|site| hardening.central.contains(&site))
+                })
+            });
+            for (node, instance) in foreign.into_iter().filter(|(node, _)| Some(*node) != me) {
+                if let Some((_, claims)) = this.nodes.get_mut(&node) {
+                    Arc::make_mut(claims).roles.remove(&instance);
+                }
+            }
         }
 
         for (id, order) in self.rebuilds {
@@ -128,7 +154,7 @@ impl HomeDirectory {
     pub fn read<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
         let mut builder = HomeDirectoryBuilder::default();
         records.into_iter().for_each(|record| builder.add(record));
-        builder.build()
+        builder.build(None)
     }
 
     /// Whether it knows no node.
@@ -316,6 +342,28 @@ impl HomeDirectory {
             node.role(instance).is_some() || node.is_eligible(instance, on)
         };
         self.claimants().filter(is_concerned).map(|node| node.id)
+    }
+
+    /// The roles of the nodes that have no say in a store. A home that was given other labels still has the data, so its role
+    /// stays while a node that `has_say` follows it.
+    fn foreign_roles(
+        &self,
+        has_say: impl Fn(NodeId, &StoreInstance) -> bool,
+    ) -> Vec<(NodeId, StoreInstance)> {
+        let mut foreign = Vec::new();
+        let mut followed = BTreeSet::new();
+        for (node, (_, claims)) in &self.nodes {
+            for (instance, role) in &claims.roles {
+                if !has_say(*node, instance) {
+                    foreign.push((*node, instance));
+                } else if let HomeRole::Follower(home) | HomeRole::Gave { to: home, .. } = role {
+                    followed.insert((self.present(*home), instance));
+                }
+            }
+        }
+
+        foreign.retain(|role| !followed.contains(role));
+        foreign.into_iter().map(|(node, instance)| (node, instance.clone())).collect()
     }
 
     /// The home that `me` has used so far, or its successor. Another home never takes its place while it has the data.

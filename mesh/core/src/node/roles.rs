@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{Record, RecordBody, RecordKey};
+use wattle_contracts::record::{Hardening, Record, RecordBody, RecordKey};
 
 use super::{Host, MeshNode};
-use crate::cells::role::{CellRole, OtherHub, RoleInputs, Workloads};
+use crate::cells::role::{CellRole, CellWork, OtherHub, RoleInputs, Workloads};
 use crate::membership::MemberState;
 use crate::offline::OfflineSites;
 use crate::redial::{DialTarget, HintSource};
@@ -27,6 +27,8 @@ pub(super) struct Roles {
     /// The records from which `workloads` is computed when it is needed.
     declared: Vec<Arc<Record>>,
     workloads: Option<Workloads>,
+    /// The central cells, if the mesh is hardened.
+    central: Option<BTreeSet<CellName>>,
     /// The role in the cell's summary.
     stated: Option<CellRole>,
     /// The role that this node would state; `None` while it knows too little.
@@ -57,6 +59,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let roles = &mut self.roles;
         if !declared.iter().map(Arc::as_ptr).eq(roles.declared.iter().map(Arc::as_ptr)) {
             self.cells.set_offline_sites(OfflineSites::of(declared.iter().map(Arc::as_ref)));
+            roles.central = declared.iter().find_map(|it| Hardening::of(it)).map(|it| it.central);
             (roles.declared, roles.workloads) = (declared, None);
         }
     }
@@ -208,7 +211,17 @@ impl<C: Copy + Ord> MeshNode<C> {
             hubs: &hubs,
             is_oldest_linked: hubs.is_empty() && linked().min().is_some_and(|other| age < other),
         };
-        if inputs.is_leaf() {
+        // In a hardened mesh, no cell's role depends on the hubs that others claim to be.
+        let is_leaf = match &self.roles.central {
+            Some(central) if central.contains(&self.config.cell) => false,
+            Some(_) => {
+                let is_chain = workloads.has_per_cell() || stated.is_some_and(CellRole::is_leaf);
+                let joins_chain = stated.is_none() && has_leaves;
+                inputs.work < CellWork::Home && (is_chain || joins_chain)
+            }
+            None => inputs.is_leaf(),
+        };
+        if is_leaf {
             return Some(CellRole::Leaf);
         }
         // A new cell that called itself a hub too early would fetch all records, and every leaf would dial it.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{
-    AppName, CellName, ComponentId, LabelSelector, LocalName, Subject, SubjectPattern,
+    AppName, CellName, ComponentId, LabelSelector, LocalName, NodeId, Subject, SubjectPattern,
 };
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{
@@ -19,6 +19,7 @@ use wattle_contracts::record::{
 use self::versions::VersionedSubscriptions;
 use super::PublishedThrough;
 use crate::reservations::Reservations;
+use crate::rights::Rights;
 use crate::rollout::Outcome;
 use crate::roster::ClosedSites;
 
@@ -108,8 +109,17 @@ fn handlers(app: &App) -> impl Iterator<Item = (LocalName, &Option<String>, &Lab
 impl Subscriptions {
     /// The subscriptions of the apps that `records` declare, or of their previous versions after a rollback.
     pub fn declared<'a, I: Iterator<Item = &'a Record>>(records: impl Fn() -> I) -> Self {
+        Self::declared_for(None, records)
+    }
+
+    /// Like [`Self::declared`], with only the verdicts that count for the `reader`: a node, with its rights.
+    pub fn declared_for<'a, I: Iterator<Item = &'a Record>>(
+        reader: Option<(NodeId, &Rights)>,
+        records: impl Fn() -> I,
+    ) -> Self {
+        let signed = |record: &Record| Some((record.version.writer, UpdateVerdicts::of(record)?));
         let verdicts: LazyCell<Vec<_>, _> =
-            LazyCell::new(|| records().filter_map(UpdateVerdicts::of).collect());
+            LazyCell::new(|| records().filter_map(signed).collect());
         let apps = records().filter_map(Record::app).map(|app| {
             let update = app.update.as_deref().filter(|update| update.sites.is_none());
             let Some(update) = update else { return app };
@@ -118,8 +128,17 @@ impl Subscriptions {
                 && app.bridges == previous.bridges
                 && app.providers == previous.providers;
             let is_rolled_back = || {
-                let verdicts = verdicts.iter().filter_map(|report| report.apps.get(&app.name));
-                matches!(Outcome::of(update, verdicts), Outcome::WentBack(_))
+                let verdicts =
+                    verdicts.iter().filter_map(|(node, it)| Some((*node, it.apps.get(&app.name)?)));
+                let outcome = match reader {
+                    Some((me, rights)) => {
+                        let counted =
+                            verdicts.filter(|(node, _)| rights.may_judge(*node, app, &update.id));
+                        Outcome::on_node(me, Some(rights), update, counted)
+                    }
+                    None => Outcome::of(update, verdicts.map(|(_, verdict)| verdict)),
+                };
+                matches!(outcome, Outcome::WentBack(_))
             };
             if !is_same && is_rolled_back() { previous } else { app }
         });
@@ -383,7 +402,6 @@ impl Subscriptions {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::id::NodeId;
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{
         Backend, Hlc, ProviderKind, ProviderSpec, RecordBody, RecordKey, SubscriptionSpec, Update,

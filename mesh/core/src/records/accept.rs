@@ -31,8 +31,11 @@ impl Records {
             return Ok(Vec::new());
         }
         match self.set.get(&record.key).cloned() {
-            Some(known) if known.version > version => {
+            Some(known) if self.order(&record, &known).is_lt() => {
                 newer_here.push(set::current_id(&record.key).map_err(RecordError::from)?);
+                if version > known.version {
+                    return Err(RecordRefusal::EarlierCertificate { key: record.key });
+                }
                 if follows(&known, &record) || self.set.has_lost(&record.key, version) {
                     return Ok(Vec::new());
                 }
@@ -40,7 +43,7 @@ impl Records {
                 // superseded.
                 self.take_lost(moment.1, Arc::new(record), out)
             }
-            Some(known) if known.version == version => {
+            Some(known) if self.order(&record, &known).is_eq() => {
                 // Most incoming records are exact duplicates.
                 if *known == record || known.digest() == record.digest() {
                     return Ok(Vec::new());
@@ -123,7 +126,12 @@ impl Records {
         }
         let previous = self.set.insert_as(id, size, record.clone()).map_err(RecordError::from)?;
         let governs = self.learn(&record);
-        self.clock.observe(wall, record.version.at);
+        if !self.is_exempt_from_dates(&record) || self.trusts_clock_of(record.version.writer) {
+            self.clock.observe(wall, record.version.at);
+        }
+        if let Some(reason) = self.overreach_of(&record) {
+            out.push(Output::Refused { from: Some(record.version.writer), reason });
+        }
         self.corrections.learn(self.me, &record);
         self.wanted.remove(&id);
         out.push(Output::Persist(Write::Current(record)));

@@ -8,15 +8,20 @@
 //! nothing changes when real time reaches the date.
 //!
 //! A node whose clock is behind publishes one too. It covers only past dates, and has no effect on the others.
+//!
+//! In a hardened mesh, the correction of a site that is not central counts only at that site, and for the records that are
+//! addressed to it. The members' reports need none there: their dates order only their own keys. They are left out of every
+//! correction, or a site could choose the range of the office's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::Rng;
-use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{ClockCorrection, Hlc, Record, RecordKey, Version};
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::record::{ClockCorrection, Hlc, Record, RecordBody, RecordKey, Version};
 use wattle_contracts::trust::UnixMillis;
 
+use super::set::Report;
 use super::{MAX_HELD_BACK, Moment, Output, Records};
 use crate::clock::{self, TooFarAhead};
 use crate::time::Time;
@@ -69,6 +74,7 @@ impl Records {
         }
         self.corrections.due = None;
         let records = self.set.iter().filter(|record| ClockCorrection::of(record).is_none());
+        let records = records.filter(|record| !self.is_exempt_from_dates(record));
         let dates = records.map(|record| record.version.at);
         let dates: Vec<Hlc> = dates.filter(|at| at.millis <= ClockCorrection::LATEST.0).collect();
         let uncovered = dates.iter().filter(|at| !self.corrections.is_covered_by(self.me, **at));
@@ -82,8 +88,17 @@ impl Records {
 
     /// Checks that `record` need not be held back.
     pub(super) fn check_date(&self, wall: UnixMillis, record: &Record) -> Result<(), TooFarAhead> {
+        let at = record.version.at;
+        if self.is_exempt_from_dates(record) {
+            return if at.millis <= ClockCorrection::LATEST.0 {
+                Ok(())
+            } else {
+                clock::check(wall, at)
+            };
+        }
+
         let current = self.set.version(&record.key).map(|version| version.at);
-        match self.check_reading(wall, record.version.at, current) {
+        match self.check_reading(wall, at, current, record.key.addressee().as_ref()) {
             // The clock that dated it may have been set back twice.
             Err(_) if ClockCorrection::of(record).is_some() => Ok(()),
             checked => checked,
@@ -96,13 +111,31 @@ impl Records {
         wall: UnixMillis,
         at: Hlc,
         current: Option<Hlc>,
+        addressee: Option<&CellName>,
     ) -> Result<(), TooFarAhead> {
         let Err(why) = clock::check(wall, at) else { return Ok(()) };
+        let is_addressee = |writer: NodeId| {
+            self.rights().zip(addressee).is_some_and(|(rights, site)| rights.is_at(writer, site))
+        };
         let covers = |(key, version, correction): &(RecordKey, Version, ClockCorrection)| {
-            correction.covers(at) && self.set.version(key) == Some(*version)
+            correction.covers(at)
+                && self.set.version(key) == Some(*version)
+                && (self.trusts_clock_of(version.writer) || is_addressee(version.writer))
         };
         let follows = current.is_some_and(|current| clock::is_within_a_step(current, at));
         if follows || self.corrections.by_writer.values().any(covers) { Ok(()) } else { Err(why) }
+    }
+
+    /// Whether `node` has a say in the dates that this node accepts and writes.
+    pub(super) fn trusts_clock_of(&self, node: NodeId) -> bool {
+        self.hardened().is_none_or(|rights| rights.speaks_for(node, &self.leaves.cell))
+    }
+
+    /// Whether the mesh is hardened, and `record` is one that any member may write and date.
+    pub(super) fn is_exempt_from_dates(&self, record: &Record) -> bool {
+        let is_by_member = Report::of(&record.key).is_some()
+            || matches!(record.body, RecordBody::Membership(_) | RecordBody::NodeKeyRotation(_));
+        is_by_member && self.hardened().is_some()
     }
 
     pub(super) fn is_held_back(&self, key: &RecordKey, version: Version) -> bool {
@@ -112,6 +145,11 @@ impl Records {
     /// Holds back a record from the future. Of several with one key, the one that is due first is
     /// kept.
     pub(super) fn hold_back(&mut self, record: Record) {
+        // Its date never comes.
+        if self.is_exempt_from_dates(&record) {
+            return;
+        }
+
         let is_full = self.held_back.len() >= MAX_HELD_BACK;
         match self.held_back.get_mut(&record.key) {
             Some(held) if held.version <= record.version => {}

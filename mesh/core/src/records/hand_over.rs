@@ -6,6 +6,8 @@
 //! neighbours. A node without a connection to a hub pushes them to its neighbours instead.
 //!
 //! A node keeps the records that it has signed itself, since it must list them when it replaces its key.
+//!
+//! In a hardened mesh, every cell that is not central does this, and only the receipt of a central one counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +75,7 @@ impl Pushed {
 }
 
 impl Records {
-    /// Pushes the records of other sites to a peer, if that is due. Only a node of a leaf calls this.
+    /// Pushes the records of other sites to a peer, if that is due. Only a node that is not to hold them calls this.
     pub(super) fn hand_over(&mut self, now: Time, out: &mut Vec<Output>) {
         let state = &self.leaves.hand_over;
         let is_waiting = |(id, element): &(&ElementId, &Element)| {
@@ -107,7 +109,8 @@ impl Records {
 
     /// Confirms those of the `pushed` records that `from` is handing over, and that a hub now holds.
     pub(super) fn send_receipts(&self, from: NodeId, pushed: Vec<Pushed>, out: &mut Vec<Output>) {
-        let is_hub = self.scope_of(&self.leaves.cell) == RecordScope::All;
+        let is_hub =
+            self.scope_of(&self.leaves.cell) == RecordScope::All && !self.is_confined(self.me);
         let is_safe = |Pushed { id, key, version }: &Pushed| {
             if !is_hub {
                 return self.leaves.hand_over.is_confirmed(id, version.at);
@@ -157,17 +160,18 @@ impl Records {
         }
     }
 
-    /// Whether `record` is addressed to another site, while this node's cell states that it is a leaf.
+    /// Whether `record` is addressed to another site, while this node's cell is a leaf, or is confined to its own.
     pub(super) fn is_misplaced(&self, record: &Record) -> bool {
         let own = &self.leaves.cell;
         record.key.addressee().is_some_and(|site| site != *own)
             && self.summary_of(own).is_some()
-            && self.scope_of(own) != RecordScope::All
+            && (self.scope_of(own) != RecordScope::All || self.is_confined(self.me))
     }
 
-    /// Whether `peer` is in another cell, which states that it holds all records.
+    /// Whether `peer` is in another cell, which states that it holds all records, and may do so.
     fn holds_all(&self, peer: NodeId) -> bool {
         self.leaves.cells.get(&peer).is_some_and(|cell| self.scope_of(cell) == RecordScope::All)
+            && !self.is_confined(peer)
     }
 
     fn release_handed_over(&mut self, id: ElementId, held: &Element, out: &mut Vec<Output>) {

@@ -4,22 +4,19 @@
 //! A summary is marked by its [`CellRole`], and any other report by a first field in its JSON payload.
 
 use wattle_contracts::id::CellName;
-use wattle_contracts::record::{Open, OtherKey, Record, RecordBody, RecordKey, Right};
+use wattle_contracts::record::{Open, OtherKey, Record, RecordBody, RecordKey, ReportKind, Right};
 
 use crate::cells::role::CellRole;
 
 /// The start of a marked payload. The name of the cell follows.
 const PREFIX: &[u8] = br#"{"@leaf":""#;
 
-/// The kinds of reports that every node needs, wherever they are written.
-const GLOBAL_KINDS: [&str; 3] = ["pilot-verdict", "relabelled-store-homes", "clock-correction"];
-
 /// Whether a leaf keeps the records of this key to itself and the hubs.
 pub fn is_scoped(key: &RecordKey) -> bool {
     match key {
         RecordKey::Cell(_) => true,
-        RecordKey::Other(key) => {
-            key.right == Right::Member && !GLOBAL_KINDS.contains(&key.kind.as_str())
+        RecordKey::Other(other) => {
+            other.right == Right::Member && !ReportKind::of(key).is_some_and(ReportKind::is_global)
         }
         _ => false,
     }

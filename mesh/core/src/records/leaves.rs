@@ -21,7 +21,7 @@ use wattle_contracts::record::{Hlc, OfflineSite, Record, RecordBody, RecordKey, 
 
 use super::hand_over::HandOver;
 use super::leaf_mark::{is_scoped, leaf_of, set_mark};
-use super::scopes::{self, RecordScope};
+use super::scopes::{self, RecordScope, Selection};
 use super::set::{Report, current_id};
 use super::{Output, Records, SYNC_INTERVAL, Write};
 use crate::cells::role::{CellRole, Workloads};
@@ -90,7 +90,11 @@ impl Records {
 
     /// A hash of the records within `scope`.
     pub fn root_within(&mut self, scope: &RecordScope) -> [u8; 32] {
-        self.set.select(scope);
+        self.root_of(&Selection { reports: scope.clone(), addressed: scope.clone() })
+    }
+
+    pub(super) fn root_of(&mut self, selection: &Selection) -> [u8; 32] {
+        self.set.select(selection);
         self.set.compared_mut().root()
     }
 
@@ -99,10 +103,10 @@ impl Records {
         let own = &self.leaves.cell;
         record.version.writer != self.me
             && leaf_of(record).is_some_and(|leaf| leaf != *own)
-            && self.scope_of(own) != RecordScope::All
+            && (self.scope_of(own) != RecordScope::All || self.is_misplaced(record))
     }
 
-    /// The records that this node compares with `peer`.
+    /// The records that this node and `peer` both hold by the roles of their cells.
     pub(super) fn scope_with(&self, peer: NodeId) -> RecordScope {
         match (self.scope_of(&self.leaves.cell), self.leaves.cells.get(&peer)) {
             (RecordScope::All, Some(theirs)) => self.scope_of(theirs),
@@ -114,15 +118,16 @@ impl Records {
 
     /// Whether `peer` may get the records of `key`: it is not in a leaf other than their addressee.
     pub(super) fn may_send(&self, peer: NodeId, key: &RecordKey) -> bool {
-        let cells = key.addressee().zip(self.leaves.cells.get(&peer));
-        cells.is_none_or(|(site, theirs)| {
-            site == *theirs || self.scope_of(theirs) == RecordScope::All
-        })
+        let Some(site) = key.addressee() else { return true };
+        let theirs = self.leaves.cells.get(&peer);
+        theirs.is_none_or(|theirs| self.scope_of(theirs).includes(&site))
+            && self.is_cleared_for(peer, &site)
     }
 
-    /// Whether `peer` is in another cell, whose summary states that it is a hub.
+    /// Whether `peer` is in another cell, which is a hub and may hold all records.
     pub(super) fn is_in_other_hub(&self, peer: NodeId) -> bool {
         self.leaves.cells.get(&peer).is_some_and(|cell| self.is_hub(cell))
+            && !self.is_confined(peer)
     }
 
     /// Whether `peer` holds fewer records than this node.
@@ -232,7 +237,7 @@ impl Records {
         self.leaves.next_check = now.plus(SYNC_INTERVAL);
         let Some(role) = self.own_role() else { return Vec::new() };
         self.drop_foreign(now, out);
-        if role == CellRole::Leaf {
+        if role == CellRole::Leaf || self.is_confined(self.me) {
             self.hand_over(now, out);
         }
         self.offer_own_summary(role, out);

@@ -7,7 +7,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Record, RecordError, RecordKey, Version};
 
 use crate::clock::TooFarAhead;
-use crate::rights::Unauthorized;
+use crate::rights::{Overreach, Unauthorized};
 
 /// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,6 +153,22 @@ pub enum RecordRefusal {
         key: RecordKey,
         /// The reason.
         why: Box<Unauthorized>,
+    },
+    /// It is kept, but a part of it does not count.
+    #[error(
+        "the record of {key} does not count for {subject}: its writer speaks only for its own site"
+    )]
+    Overreach {
+        /// The key of the record.
+        key: RecordKey,
+        /// The subject of that part.
+        subject: Overreach,
+    },
+    /// It would put a member back under an earlier invitation.
+    #[error("the record of {key} has an earlier certificate than the known one")]
+    EarlierCertificate {
+        /// The key of the record.
+        key: RecordKey,
     },
     /// A message that no honest peer sends.
     #[error("malformed message about records: {0}")]

@@ -363,7 +363,7 @@ impl Records {
             let asked = self.wanted.get(id);
             let asked = asked.is_some_and(|(asked, until)| asked >= at && now < *until);
             let current = self.set.ranges.get(id).map(|ours| ours.record.version.at);
-            let is_near = self.check_reading(wall, *at, current).is_ok();
+            let is_near = self.check_reading(wall, *at, current, None).is_ok();
             !asked && (is_near || (room_ahead && !held_back.contains(at)))
         });
         want.truncate(MAX_WANTED.saturating_sub(self.wanted.len()));

@@ -39,7 +39,7 @@ impl Records {
         let is_source = match standing {
             Standing::Unstated => self.is_in_other_hub(peer),
             Standing::Lacking | Standing::LackingWithCell => false,
-            Standing::Complete => true,
+            Standing::Complete => !self.is_confined(peer),
         };
         if !is_source || !self.is_relay() {
             return;
@@ -54,7 +54,7 @@ impl Records {
 
     /// Asks a peer for its records, if the proof is wanted. Call it once in each round.
     pub(super) fn seek_relay_proof(&mut self, rng: &mut impl Rng, out: &mut Vec<Output>) {
-        if !self.is_relay() {
+        if !self.is_relay() || self.is_confined(self.me) {
             self.relay_proof = RelayProof::default();
         }
         // Such a node asks anyway, and this request would let it pass for one that waits for nothing.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::id::{MeshId, NodeId};
-use wattle_contracts::record::{Record, RecordBody, RecordKey, Version};
+use wattle_contracts::record::{Hardening, MemberBinding, Record, RecordBody, RecordKey, Version};
 use wattle_contracts::trust::KeyRotationChain;
 
 use super::{Output, RecordRefusal, Records, Write};
@@ -105,6 +105,10 @@ impl Records {
     /// Applies a record that has become current. Returns whether it affects the rights of others,
     /// which must then be recomputed.
     pub(super) fn learn(&mut self, record: &Record) -> AffectsRights {
+        if Hardening::is_key(&record.key) {
+            self.forget_sources();
+        }
+
         let Some(rights) = &mut self.rights else { return AffectsRights::Nothing };
         let by_member = match &record.body {
             RecordBody::NodeKeyRotation(_) => true,
@@ -115,8 +119,15 @@ impl Records {
         if Rights::affects_rights(&record.key) && !by_member {
             return AffectsRights::ByAuthority;
         }
+
+        // The summaries that a member has written depend on its site.
+        let may_move = rights.is_hardened()
+            && match &record.key {
+                RecordKey::Membership(node) => rights.is_recorded(*node),
+                key => MemberBinding::is_key(key),
+            };
         rights.learn(record);
-        if by_member || rights.is_overfull(record) {
+        if by_member || may_move || rights.is_overfull(record) {
             AffectsRights::ByMember
         } else {
             AffectsRights::Nothing

@@ -6,7 +6,7 @@ use wattle_contracts::control::ElementId;
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::{RecordBody, RecordKey};
 
-use super::leaf_mark::leaf_of;
+use super::leaf_mark::{is_scoped, leaf_of};
 use super::ranges::{ALL, Element, Kind, Ranges};
 use crate::cells::role::CellRole;
 
@@ -21,6 +21,64 @@ pub enum RecordScope {
     Common,
 }
 
+impl RecordScope {
+    /// Whether it has the records that belong to `leaf`.
+    pub(super) fn includes(&self, leaf: &CellName) -> bool {
+        *self == Self::All || self.leaf() == Some(leaf)
+    }
+
+    /// The intersection with `other`.
+    pub(super) fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::All, scope) | (scope, Self::All) => scope,
+            (one, other) if one == other => one,
+            _ => Self::Common,
+        }
+    }
+
+    fn leaf(&self) -> Option<&CellName> {
+        match self {
+            Self::Leaf(cell) => Some(cell),
+            Self::All | Self::Common => None,
+        }
+    }
+}
+
+/// The records that two nodes compare.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Selection {
+    pub(super) reports: RecordScope,
+    /// The scope of the addressed records. It is that of the reports, or in a hardened mesh a part of it.
+    pub(super) addressed: RecordScope,
+}
+
+impl Selection {
+    /// Whether it has `element`, which belongs to `leaf`.
+    fn has(&self, element: &Element, leaf: Option<&CellName>) -> bool {
+        leaf.is_none_or(|leaf| {
+            let scope =
+                if is_scoped(&element.record.key) { &self.reports } else { &self.addressed };
+            scope.includes(leaf)
+        })
+    }
+
+    fn breadth(&self) -> Breadth {
+        if self.reports == RecordScope::All { Breadth::AllReports } else { Breadth::OneLeaf }
+    }
+
+    /// The only leaf in whose records it exceeds another selection of its breadth.
+    fn leaf(&self) -> Option<&CellName> {
+        self.reports.leaf().or(self.addressed.leaf())
+    }
+}
+
+/// A class of selections that differ only in the records of one leaf each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Breadth {
+    OneLeaf,
+    AllReports,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Scopes {
     /// The records of each leaf: its current reports, and all that is addressed to it.
@@ -29,10 +87,10 @@ pub(super) struct Scopes {
     complete: BTreeSet<CellName>,
     /// Those of them that state that the mesh may have leaves.
     hubs: BTreeSet<CellName>,
-    /// The common records, and those of the leaf that was compared last. One tree serves all leaves: a switch
+    /// The records of the last selection of each breadth. One tree serves all leaves: a switch
     /// costs the hashes on the paths of a few records, and not one for each record.
-    narrow: Option<(Ranges, Option<CellName>)>,
-    is_narrow_in_use: bool,
+    narrow: BTreeMap<Breadth, (Ranges, Selection)>,
+    in_use: Option<Breadth>,
     /// A counter that grows whenever the scope of a node may have changed.
     changes: u64,
 }
@@ -49,10 +107,10 @@ impl Scopes {
             self.hubs.extend((role == CellRole::Hub).then(|| cell.clone()));
         }
         let leaf = leaf(element);
-        if let Some((tree, _)) =
-            self.narrow.as_mut().filter(|(_, shown)| leaf.is_none() || *shown == leaf)
-        {
-            tree.insert(id, element.clone());
+        for (tree, shown) in self.narrow.values_mut() {
+            if shown.has(element, leaf.as_ref()) {
+                tree.insert(id, element.clone());
+            }
         }
         if let Some(leaf) = leaf {
             self.by_leaf.entry(leaf).or_default().insert(id, element.clone());
@@ -66,7 +124,7 @@ impl Scopes {
         self.changes += 1;
         // It is rebuilt if it is needed again. On a leaf, it is not.
         if self.by_leaf.len() <= 1 {
-            (self.narrow, self.is_narrow_in_use) = (None, false);
+            self.narrow.retain(|breadth, _| Some(*breadth) == self.in_use);
         }
     }
 
@@ -75,7 +133,7 @@ impl Scopes {
             self.complete.remove(cell);
             self.hubs.remove(cell);
         }
-        if let Some((tree, _)) = &mut self.narrow {
+        for (tree, _) in self.narrow.values_mut() {
             tree.remove(id);
         }
         let Some(leaf) = leaf(element) else { return };
@@ -115,44 +173,45 @@ impl Scopes {
         self.changes
     }
 
-    /// Selects the scope that [`Scopes::narrowed`] returns. `all` are all elements.
-    pub(super) fn select(&mut self, scope: &RecordScope, all: &Ranges) {
-        let wanted = match scope {
-            RecordScope::Leaf(cell) => Some(cell),
-            RecordScope::All | RecordScope::Common => None,
-        };
-        self.is_narrow_in_use =
-            *scope != RecordScope::All && self.by_leaf.keys().any(|leaf| Some(leaf) != wanted);
-        if !self.is_narrow_in_use {
-            return;
-        }
-        let (tree, shown) = self.narrow.get_or_insert_with(|| {
+    /// Selects the elements that [`Scopes::narrowed`] returns. `all` are all elements.
+    pub(super) fn select(&mut self, wanted: &Selection, all: &Ranges) {
+        let is_narrow = wanted.addressed != RecordScope::All
+            && self.by_leaf.keys().any(|leaf| !wanted.addressed.includes(leaf));
+        self.in_use = is_narrow.then(|| wanted.breadth());
+        let Some(breadth) = self.in_use else { return };
+
+        let (tree, shown) = self.narrow.entry(breadth).or_insert_with(|| {
             let mut tree = Ranges::default();
-            for (id, element) in all.elements(ALL).into_iter().filter(|(_, e)| leaf(e).is_none()) {
-                tree.insert(id, element.clone());
+            for (id, element) in all.elements(ALL) {
+                if wanted.has(element, leaf(element).as_ref()) {
+                    tree.insert(id, element.clone());
+                }
             }
-            (tree, None)
+            (tree, wanted.clone())
         });
-        if shown.as_ref() == wanted {
+        if *shown == *wanted {
             return;
         }
-        let of_leaf = |cell: Option<&CellName>| cell.and_then(|cell| self.by_leaf.get(cell));
-        for (id, _) in of_leaf(shown.as_ref()).into_iter().flatten() {
-            tree.remove(id);
+
+        for leaf in shown.leaf().into_iter().chain(wanted.leaf()) {
+            for (id, element) in self.by_leaf.get(leaf).into_iter().flatten() {
+                if wanted.has(element, Some(leaf)) {
+                    tree.insert(*id, element.clone());
+                } else {
+                    tree.remove(id);
+                }
+            }
         }
-        for (id, element) in of_leaf(wanted).into_iter().flatten() {
-            tree.insert(*id, element.clone());
-        }
-        *shown = wanted.cloned();
+        shown.clone_from(wanted);
     }
 
     /// The elements of the selected scope, unless those are all.
     pub(super) fn narrowed(&self) -> Option<&Ranges> {
-        self.narrow.as_ref().filter(|_| self.is_narrow_in_use).map(|(tree, _)| tree)
+        self.narrow.get(&self.in_use?).map(|(tree, _)| tree)
     }
 
     pub(super) fn narrowed_mut(&mut self) -> Option<&mut Ranges> {
-        self.narrow.as_mut().filter(|_| self.is_narrow_in_use).map(|(tree, _)| tree)
+        self.narrow.get_mut(&self.in_use?).map(|(tree, _)| tree)
     }
 }
 

@@ -9,7 +9,7 @@ use wattle_contracts::record::{OtherKey, Record, RecordKey, Right, Version};
 use wattle_contracts::wire::{self, WireError};
 
 use super::ranges::{Element, Kind, Ranges};
-use super::scopes::{RecordScope, Scopes};
+use super::scopes::{Scopes, Selection};
 
 /// Maximum number of cell summaries kept from one writer.
 pub(super) const MAX_SUMMARIES: usize = 8;
@@ -153,8 +153,8 @@ impl Set {
     }
 
     /// Selects the elements that [`Set::compared`] returns.
-    pub(super) fn select(&mut self, scope: &RecordScope) {
-        self.scopes.select(scope, &self.ranges);
+    pub(super) fn select(&mut self, selection: &Selection) {
+        self.scopes.select(selection, &self.ranges);
     }
 
     /// The elements that are compared with the current peer.

@@ -9,6 +9,8 @@
 //! - a neighbour that does not wait itself, which it shows by sending its real root, or
 //! - a bundle for the site, since each one has all records that are addressed to it.
 //!
+//! In a hardened mesh, another cell is a source only if it is central.
+//!
 //! There may be no source. After the loss of the office, a node of a hub is content with the records of any other cell,
 //! once no member of a hub is left that could have more. It reaches only some nodes of another hub, so those tell it when
 //! their own cell has no more.
@@ -75,6 +77,8 @@ impl Records {
     pub fn await_site_records(&mut self, arrival: &Arrival) {
         // The only cell of a mesh has no summary that would say so.
         if let Arrival::From(former) = arrival
+            && !self.is_confined(self.me)
+            && !self.is_confined_cell(former)
             && (self.is_hub(former) || self.set.scopes.complete().all(|cell| cell == former))
         {
             return;
@@ -130,7 +134,7 @@ impl Records {
         let Some(wait) = &self.site_wait else { return Vec::new() };
         let requests = |peer: &NodeId| self.progress.get(peer).map_or(0, |it| it.requests);
         let may_be_source = |peer: &NodeId| match self.leaves.cells.get(peer) {
-            Some(cell) => self.scope_of(cell) == RecordScope::All,
+            Some(cell) => self.scope_of(cell) == RecordScope::All && !self.is_confined(*peer),
             None => self.is_settled_peer(*peer),
         };
         let is_open = |peer: &NodeId| {
@@ -160,7 +164,7 @@ impl Records {
             Standing::Unstated if cell.is_some() => self.is_in_other_hub(peer),
             Standing::Unstated => self.is_settled_peer(peer),
             Standing::Lacking | Standing::LackingWithCell => false,
-            Standing::Complete => true,
+            Standing::Complete => !self.is_confined(peer),
         };
         let has_fetched = self.has_fetched(peer);
 
@@ -209,6 +213,13 @@ impl Records {
         record.app().is_some() && (is_only_cell || wait.has_fetched_other_cell)
     }
 
+    /// Forgets what the sources so far had, since the hardening may show that they were none.
+    pub(super) fn forget_sources(&mut self) {
+        if let Some(wait) = self.site_wait.as_mut().filter(|wait| !wait.parts.is_all()) {
+            wait.parts = Parts::default();
+        }
+    }
+
     /// Lets the next review end the wait.
     pub(super) fn note_has_site_records(&mut self) {
         if let Some(wait) = &mut self.site_wait {
@@ -237,6 +248,7 @@ impl Records {
     fn possible_holders(&self, wait: &SiteWait) -> BTreeSet<NodeId> {
         let is_fetched = |cell: &CellName| wait.hub_parts.get(cell).is_some_and(|it| it.is_all());
         let hubs = self.set.scopes.complete().filter(|cell| self.is_hub(cell) && !is_fetched(cell));
+        let hubs = hubs.filter(|cell| **cell == self.leaves.cell || !self.is_confined_cell(cell));
         self.unfetched_members(wait, &hubs.collect())
     }
 

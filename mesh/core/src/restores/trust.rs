@@ -41,7 +41,7 @@ impl Restores {
                 let app = get(&RecordKey::App(instance.store.app.clone())).and_then(Record::app);
                 let mut specs = app
                     .into_iter()
-                    .flat_map(both_versions)
+                    .flat_map(App::with_previous)
                     .filter_map(|app| app.providers.get(&instance.store.name));
                 specs.any(may_hold)
             };
@@ -68,8 +68,4 @@ pub fn may_have_served(
         && (is_confined
             || spec.node == Some(sender.node)
             || CellName::of(&sender.labels) == CellName::of(own))
-}
-
-fn both_versions(app: &App) -> impl Iterator<Item = &App> {
-    [app].into_iter().chain(app.update.as_ref().map(|update| &*update.previous))
 }

@@ -75,7 +75,7 @@ impl Rights {
                 Right::Admin => self.check_admin(writer),
                 Right::Mesh => self.check_declares(record, None),
                 Right::App(app) => self.check_declares(record, Some(app)),
-                Right::Member => self.check_member(writer),
+                Right::Member => self.check_report(record),
             },
             (RecordKey::OperatorsOnly | RecordKey::Admin(_) | RecordKey::Renewer(_), _) => {
                 Err(Unauthorized::OnlyAuthority)
@@ -100,7 +100,7 @@ impl Rights {
             (RecordKey::NodeKeyRotation(former), RecordBody::NodeKeyRotation(rotated)) => {
                 self.check_node_key_rotation(*former, &rotated.rotation, record.version)
             }
-            (RecordKey::Cell(_), _) => self.check_member(writer),
+            (RecordKey::Cell(site), _) => self.check_summary(site, record),
             (RecordKey::App(app), _) => self.check_declares(record, Some(app)),
             (RecordKey::Link(link), body) => {
                 self.check_declares(record, Some(&link.from.app))?;
@@ -156,7 +156,7 @@ impl Rights {
 
     /// Checks that `writer` has a membership record: a node without a certificate has no rights in
     /// this mesh.
-    fn check_member(&self, writer: NodeId) -> Result<(), Unauthorized> {
+    pub(super) fn check_member(&self, writer: NodeId) -> Result<(), Unauthorized> {
         if self.is_recorded(writer) { Ok(()) } else { Err(Unauthorized::NotAMember { writer }) }
     }
 

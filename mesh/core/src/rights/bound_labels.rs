@@ -111,6 +111,16 @@ impl BoundLabels {
         self.is_moved_from(site) && !self.barred_sites.contains(site)
     }
 
+    /// Whether `label` may have this `value` on the member: it is bound so, or the member is free to claim it.
+    pub fn may_have(&self, label: &str, value: &str) -> bool {
+        if label == CellName::LABEL
+            && let Ok(site) = value.parse::<CellName>()
+        {
+            return self.admits(&site);
+        }
+        self.labels.get(label).map_or(self.claims == Claims::Counted, |bound| bound == value)
+    }
+
     /// Overrides the `stated` labels of the member, which runs as a node of `site`.
     pub fn apply(&self, stated: &mut Labels, site: &CellName) {
         let is_leaving = self.is_leaving(site);

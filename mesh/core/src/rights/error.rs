@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{AppName, AuthorityKey, NodeId, OperatorKey};
+use wattle_contracts::id::{AppName, AuthorityKey, CellName, NodeId, OperatorKey};
 use wattle_contracts::record::Revoked;
 use wattle_contracts::trust::{
     DelegationError, InvitationError, KeyRotationError, NodeCertificateError, NodeKeyRotationError,
@@ -63,6 +63,20 @@ pub enum Unauthorized {
     NotAMember {
         /// The writer.
         writer: NodeId,
+    },
+    /// It has the key of another node's report.
+    #[error("a node writes only its own reports, and this is not one of {writer}")]
+    ForeignReport {
+        /// The writer.
+        writer: NodeId,
+    },
+    /// It is the summary of a site to which its writer does not belong.
+    #[error("only the nodes of {site} write its summary, and {writer} is not one of them")]
+    ForeignSummary {
+        /// The writer.
+        writer: NodeId,
+        /// The site.
+        site: CellName,
     },
     /// Its writer is an operator of other apps.
     #[error("{operator} is an operator of {}, and of nothing else", shown(apps))]

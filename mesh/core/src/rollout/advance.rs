@@ -294,8 +294,15 @@ pub(super) fn placed_in<P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>, H>(
     let Some(site) = site else { return (mesh.placed)(id, spec) };
     let mut spec = spec.clone();
     confine(&mut spec.on, spec.per.as_deref(), &site.labels);
+    let is_in_unit =
+        |node: &NodeId| (mesh.labels)(*node).is_some_and(|labels| site.includes(labels));
     let mut nodes = (mesh.placed)(id, &spec);
-    nodes.retain(|node| (mesh.labels)(*node).is_some_and(|labels| site.includes(labels)));
+    nodes.retain(is_in_unit);
+
+    if nodes.is_empty() && site.tries_shared() && spec.max_replicas() > 0 {
+        let anywhere = ComponentSpec { replicas: ComponentSpec::ALL_REPLICAS, range: None, ..spec };
+        nodes.extend((mesh.placed)(id, &anywhere).into_iter().find(is_in_unit));
+    }
     nodes
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::AppName;
-use wattle_contracts::record::{PilotVerdict, RolloutUnit, SitePlan, Update};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{App, PilotVerdict, RolloutUnit, SitePlan, Update};
 
 use super::verdicts::Verdicts;
 
@@ -18,21 +18,75 @@ pub(super) enum SiteGate {
     Waiting(BTreeSet<RolloutUnit>),
     /// Only the pilots, because it has failed at this one, for this reason.
     Closed(RolloutUnit, String),
+    /// No further unit, because it has failed in these, which are enough sites of a hardened mesh.
+    Halted(BTreeSet<RolloutUnit>),
+}
+
+/// A report to all sites, on the present trial in its writer's unit.
+struct Report<'a> {
+    node: NodeId,
+    unit: RolloutUnit,
+    verdict: &'a PilotVerdict,
 }
 
 impl SiteGate {
-    pub(super) fn of(verdicts: &Verdicts, app: &AppName, update: &Update, plan: &SitePlan) -> Self {
+    pub(super) fn of(verdicts: &Verdicts, app: &App, update: &Update, plan: &SitePlan) -> Self {
         if plan.is_released {
             return Self::Open;
         }
         if !update.only.is_empty() {
             return Self::Confined;
         }
+
+        let reports = verdicts.pilots.iter().filter_map(|(node, report)| {
+            let verdict = report.apps.get(&app.name)?;
+            let unit = RolloutUnit::of_trial(&verdict.trial)?;
+            let counts = verdict.trial == unit.trial(&update.id, plan.retries_at(&unit))
+                && verdicts
+                    .rights
+                    .as_ref()
+                    .is_none_or(|it| it.may_judge(*node, app, &verdict.trial));
+            counts.then_some(Report { node: *node, unit, verdict })
+        });
+        let reports: Vec<Report<'_>> = reports.collect();
+        match Self::of_pilots(verdicts, &reports, update, plan) {
+            Self::Open => Self::of_failures(verdicts, &reports).unwrap_or(Self::Open),
+            gate => gate,
+        }
+    }
+
+    /// Whether no pilot and no operator holds the version back.
+    pub(super) fn is_released(&self) -> bool {
+        matches!(self, Self::Open | Self::Halted(_))
+    }
+
+    fn of_failures(verdicts: &Verdicts, reports: &[Report<'_>]) -> Option<Self> {
+        let rights = verdicts.rights.as_ref()?;
+        let needed = rights.hardening()?.stop_after.max(1) as usize;
+
+        let failed = || {
+            reports.iter().filter(|it| {
+                it.verdict.failure.is_some() && !rights.is_expelled(rights.present(it.node))
+            })
+        };
+        let sites: BTreeSet<_> = failed().filter_map(|it| rights.site_of(it.node)).collect();
+        let units: BTreeSet<_> = failed().map(|it| it.unit.clone()).collect();
+        (sites.len().min(units.len()) >= needed).then_some(Self::Halted(units))
+    }
+
+    fn of_pilots(
+        verdicts: &Verdicts,
+        reports: &[Report<'_>],
+        update: &Update,
+        plan: &SitePlan,
+    ) -> Self {
         let Some(planned) = &plan.pilots else { return Self::Open };
-        let reports = verdicts.pilots.values().filter_map(|report| report.apps.get(app));
         let reports: Vec<(RolloutUnit, &PilotVerdict)> = reports
-            .filter_map(|report| Some((RolloutUnit::of_trial(&report.trial)?, report)))
-            .filter(|(unit, report)| report.trial == unit.trial(&update.id, plan.retries_at(unit)))
+            .iter()
+            .filter(|it| {
+                planned.contains(&it.unit) || verdicts.may_select(&update.policy.first, it.node)
+            })
+            .map(|it| (it.unit.clone(), it.verdict))
             .collect();
         let failures = reports.iter().filter_map(|(unit, one)| Some((unit, one.failure.as_ref()?)));
         if let Some((unit, why)) = failures.min() {

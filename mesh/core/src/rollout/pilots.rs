@@ -12,7 +12,14 @@ impl Rollouts {
         if !update.only.is_empty() {
             return Some(&update.only);
         }
-        let is_piloted = || self.verdicts.on(&app.name, &update.id).any(|(_, one)| one.is_piloted);
+        let may_release = |node: NodeId| {
+            self.hardening().is_none() || self.verdicts.may_select(&update.pilots, node)
+        };
+        let is_piloted = || {
+            self.verdicts
+                .on(&app.name, &update.id)
+                .any(|(node, one)| one.is_piloted && may_release(node))
+        };
         let closed = &self.verdicts.closed_sites;
         let names_closed = |(label, value, _): (&String, &String, _)| closed.names(label, value);
         let has_pilots =

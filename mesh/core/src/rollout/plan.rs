@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{
-    App, Hlc, Record, RolloutUnit, SitePlan, SiteVersion, TrialSubject, Update, UpdatePolicy,
-    VersionHealth, WindowOverrides,
+    App, ComponentSpec, Hlc, Record, RolloutUnit, SitePlan, SiteVersion, TrialSubject, Update,
+    UpdatePolicy, VersionHealth, WindowOverrides,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -68,7 +68,8 @@ impl Rollouts {
         // An offline site is always late, so it needs a trial of its own even in an app without sites.
         let labels: Vec<&Labels> = nodes.iter().map(|(labels, _)| *labels).collect();
         let offline = offline.needing_units(app, &labels);
-        let cells = (!offline.is_empty()).then_some(CellName::LABEL);
+        let needs_cells = !offline.is_empty() || self.central_cells(app, nodes).is_some();
+        let cells = needs_cells.then_some(CellName::LABEL);
         if let Some(label) = per_label(app).or(former).or(cells) {
             return Some(self.plan_sites(record, (app, label, offline), request));
         }
@@ -85,7 +86,7 @@ impl Rollouts {
         let update = app.update.as_deref()?;
         let plan = update.sites.as_ref()?;
         let Tally { proven, idle, failed, .. } = self.tally(app, update, plan);
-        let is_released = SiteGate::of(&self.verdicts, &app.name, update, plan) == SiteGate::Open;
+        let is_released = SiteGate::of(&self.verdicts, app, update, plan).is_released();
         let works = proven > 0 || (idle > 0 && !needs_trial(app, update));
         Some(if is_released && works && failed.is_empty() {
             VersionHealth::Healthy
@@ -98,6 +99,20 @@ impl Rollouts {
         } else {
             VersionHealth::Failed
         })
+    }
+
+    /// The central cells of a hardened mesh, if any other could share a unit of `app` with a second cell.
+    fn central_cells(&self, app: &App, nodes: &[(&Labels, bool)]) -> Option<BTreeSet<String>> {
+        let central = &self.hardening()?.central;
+        let is_shared = |spec: &&ComponentSpec| spec.per.as_deref() != Some(CellName::LABEL);
+        let runs_shared = |labels: &Labels| {
+            app.components.values().filter(is_shared).any(|spec| can_run(spec, labels))
+        };
+
+        let is_needed = nodes
+            .iter()
+            .any(|(labels, _)| !central.contains(&CellName::of(labels)) && runs_shared(labels));
+        is_needed.then(|| central.iter().map(ToString::to_string).collect())
     }
 
     fn plan_sites(
@@ -115,16 +130,18 @@ impl Rollouts {
         let (update, mut plan) =
             repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
         plan.offline = offline;
+        plan.central = self.central_cells(app, nodes);
         plan.restores = self.restores.expected_by(app);
+        // The nodes find their units in the app together with its update.
+        let planned = Update { sites: Some(plan.clone()), ..update.clone() };
+        let planned = App { update: Some(Box::new(planned)), ..app.clone() };
+
         let urgent = request.skips_window.map(|sites| if sites.is_empty() { &only } else { sites });
         if policy.window.is_none() {
             plan.overrides = WindowOverrides::default();
         } else if urgent.is_some_and(LabelSelector::is_empty) {
             plan.overrides = WindowOverrides::everywhere(now);
         } else if let Some(urgent) = urgent {
-            // The nodes find their units in the app together with its update.
-            let planned = Update { sites: Some(plan.clone()), ..update.clone() };
-            let planned = App { update: Some(Box::new(planned)), ..app.clone() };
             for (labels, _) in nodes.iter().filter(|(labels, _)| urgent.matches(labels)) {
                 plan.overrides.add(unit_of(&planned, label, labels), now);
             }
@@ -133,7 +150,7 @@ impl Rollouts {
         let is_harmless = is_same_version(&update.previous, app)
             || (is_only_version && update.previous.components.is_empty());
         let needs_pilots = !is_harmless && !policy.first.is_empty();
-        let pilots = needs_pilots.then(|| pilot_units(app, label, &policy.first, nodes));
+        let pilots = needs_pilots.then(|| pilot_units(&planned, label, &policy.first, nodes));
         Update {
             affected: affected(&update.previous, app, policy, *policy != UpdatePolicy::default()),
             policy: policy.clone(),
@@ -211,7 +228,8 @@ impl Rollouts {
             && self.site_health(declared) != Some(VersionHealth::Failed);
         if self.stands(declared) || is_first {
             plan.previous_policy = update.policy.clone();
-            plan.is_previous_withdrawn = !self.tally(declared, update, last).failed.is_empty()
+            let needed = self.hardening().map_or(1, |it| it.stop_after.max(1)) as usize;
+            plan.is_previous_withdrawn = self.tally(declared, update, last).failed.len() >= needed
                 || is_same_version(&update.previous, app);
             return (declared.alone(), at);
         }

@@ -46,6 +46,8 @@ pub enum SiteUpdate {
     AwaitsWindow(NextSwitch),
     /// It has failed at a pilot, so the unit does not take it.
     Withheld,
+    /// It has failed at too many other sites, so the unit does not take it.
+    Halted,
     /// The unit waits until the pilots have proven it.
     AwaitsPilots,
     /// The operator has confined it to other units.
@@ -143,6 +145,7 @@ impl fmt::Display for SiteUpdate {
             Self::Unseen => "has not seen the update yet",
             Self::AwaitsWindow(next) => return write!(f, "{next}"),
             Self::Withheld => "skips the update, which has failed at a pilot",
+            Self::Halted => "skips the update, which has failed at too many sites",
             Self::AwaitsPilots => "waits for the pilots",
             Self::Excluded => "keeps its version, because the update is confined to other sites",
             Self::Done => "updated",
@@ -201,7 +204,7 @@ pub enum SitesPhase {
     Confined,
     /// No unit is busy, and the update goes on when a maintenance window opens.
     Scheduled,
-    /// A pilot can't prove the version, or it has failed at one.
+    /// A pilot can't prove the version, or it has failed at one, or at too many other sites.
     Blocked,
     /// The version has failed wherever it was tried, and no unit runs it.
     RolledBack,
@@ -254,7 +257,7 @@ impl Rollouts {
         let staged =
             app.update.as_deref().and_then(|update| Some((update, update.sites.as_ref()?)));
         let gate = staged.map_or(SiteGate::Open, |(update, plan)| {
-            SiteGate::of(&self.verdicts, &app.name, update, plan)
+            SiteGate::of(&self.verdicts, app, update, plan)
         });
         Some(SiteReport {
             rollouts: self,
@@ -383,6 +386,7 @@ impl SiteReport<'_> {
             SiteGate::Confined if !self.is_selected(hosts) => SiteUpdate::Excluded,
             SiteGate::Waiting(_) if !is_pilot => SiteUpdate::AwaitsPilots,
             SiteGate::Closed(..) if !is_pilot => SiteUpdate::Withheld,
+            SiteGate::Halted(_) => SiteUpdate::Halted,
             _ => self.before_trial(&verdicts, changed),
         }
     }
@@ -526,6 +530,11 @@ impl SitesOverview {
         self.units.iter().filter(|one| one.update.runs()).count()
     }
 
+    /// Whether the failures at sites that are no pilots keep the version from any unit.
+    pub fn is_halted(&self) -> bool {
+        self.units.iter().any(|one| one.update == SiteUpdate::Halted)
+    }
+
     /// Describes the state for operators. The reasons of failures appear only `with_reasons`. `title` names a unit.
     pub fn describe(&self, with_reasons: bool, title: &dyn Fn(&RolloutUnit) -> String) -> String {
         let reason = |why: &str| if with_reasons { format!(": {why}") } else { String::new() };
@@ -544,6 +553,12 @@ impl SitesOverview {
                     title(pilot),
                     reason(why)
                 );
+            }
+            (_, SiteGate::Halted(failed)) if self.is_halted() => {
+                let sites = named(failed.iter().map(title).collect()).unwrap_or_default();
+                format!(
+                    "no further site takes it, because it has failed at {sites}; runs at {count}"
+                )
             }
             (SitesPhase::Updating, SiteGate::Waiting(_)) => {
                 format!("updating, the pilots first, {count}")
@@ -656,7 +671,8 @@ impl SitesOverview {
                 SitesPhase::Done
             }
             SiteGate::Waiting(_) | SiteGate::Closed(..) => SitesPhase::Blocked,
-            SiteGate::Open => SitesPhase::Partial,
+            SiteGate::Halted(_) if self.is_halted() => SitesPhase::Blocked,
+            SiteGate::Open | SiteGate::Halted(_) => SitesPhase::Partial,
         }
     }
 }

@@ -9,9 +9,9 @@ use wattle_contracts::id::{
     AppName, ConfigName, LabelCondition as _, LabelSelector, Labels, NodeId,
 };
 use wattle_contracts::record::{
-    App, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteValues,
-    SiteVerdict, SiteVersion, TrialSubject, Update, UpdatePolicy, UpdateVerdict, ValuePlace,
-    Window,
+    App, ComponentSpec, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan,
+    SiteValues, SiteVerdict, SiteVersion, TrialSubject, Update, UpdatePolicy, UpdateVerdict,
+    ValuePlace, Window,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -20,7 +20,9 @@ use super::gate::SiteGate;
 use super::in_force::with_homes;
 use super::kept::{KnownVersion, Shelf, version_id};
 use super::kept_values::KnownValues;
-use super::unit::{UnitVerdicts, has_left, is_host, precedence, site_label, unit_of};
+use super::unit::{
+    UnitVerdicts, can_run, has_left, is_host, is_isolated, precedence, site_label, unit_of,
+};
 use super::values::{Choice, ValueChooser, affected_by_values};
 use super::verdicts::{Fact, Verdicts};
 use super::window::{Postponed, zone_of};
@@ -67,6 +69,8 @@ pub(super) struct SiteTrial {
     is_provisional: bool,
     /// If this node reports the trial to all sites: whether the record names its unit as a pilot.
     pilot: Option<bool>,
+    /// Whether all sites need to hear of a failure, in order to count it.
+    announces_failure: bool,
     abandoned: Option<String>,
     setback: Option<FailedVersion>,
     lacks: BTreeSet<ConfigName>,
@@ -100,6 +104,8 @@ impl Rollouts {
         get: impl Fn(&RecordKey) -> Option<&'a Record>,
     ) {
         let Some(app) = record.app() else { return };
+        self.screen_app(app, record.version);
+
         let Some(label) = site_label(app) else {
             let update = app.update.as_deref();
             let open = update.filter(|update| self.outcome(&app.name, update) != Outcome::Done);
@@ -199,7 +205,7 @@ impl<'a> Situation<'a> {
     ) -> Self {
         let staged = app.update.as_deref().and_then(|update| {
             let plan = update.sites.as_ref()?;
-            Some((update, plan, SiteGate::of(verdicts, &app.name, update, plan)))
+            Some((update, plan, SiteGate::of(verdicts, app, update, plan)))
         });
         let removed = staged.as_ref().map(|(_, plan, _)| plan.removed).unwrap_or_default();
         let mut of_unit = verdicts.unit(&app.name, &unit, removed);
@@ -297,12 +303,15 @@ impl<'a> Situation<'a> {
                 SiteGate::Open => true,
                 SiteGate::Confined => update.only.matches(self.labels),
                 SiteGate::Waiting(_) | SiteGate::Closed(..) => self.is_pilot(),
+                SiteGate::Halted(_) => false,
             };
         let Some(running) = self.running() else {
             // With nothing to roll back to, the unit takes the version that the others run.
             let is_marked = |fact| self.verdicts.is_marked(&self.app.name, fact, &newest.id);
-            let is_abandoned =
-                (is_marked(Fact::Failed) || is_marked(Fact::Abandoned)) && !is_marked(Fact::Proven);
+            // In a hardened mesh only the gate decides, since one site could make up these marks.
+            let is_abandoned = self.verdicts.hardening().is_none()
+                && (is_marked(Fact::Failed) || is_marked(Fact::Abandoned))
+                && !is_marked(Fact::Proven);
             let takes_newest = if update.previous.components.is_empty() {
                 is_admitted || *gate != SiteGate::Confined
             } else {
@@ -413,6 +422,15 @@ impl<'a> Situation<'a> {
         best.map(|(_, version)| version.clone())
     }
 
+    /// Whether a failure in the unit counts towards halting the update. Once enough have, further ones would only be traffic.
+    fn counts_failure(&self) -> bool {
+        self.verdicts.hardening().is_some()
+            && self.staged.as_ref().is_some_and(|(_, plan, gate)| match gate {
+                SiteGate::Halted(failed) => failed.contains(self.unit.unit()),
+                _ => !plan.is_released,
+            })
+    }
+
     fn is_pilot(&self) -> bool {
         let Some((update, SitePlan { pilots: Some(pilots), .. }, _)) = &self.staged else {
             return false;
@@ -489,6 +507,7 @@ impl<'a> Situation<'a> {
             is_behind,
             is_provisional,
             pilot: planned.filter(|_| is_pilot).map(|pilots| pilots.contains(&unit)),
+            announces_failure: is_at_newest && self.counts_failure(),
             abandoned: (is_marked(Fact::Failed) && !is_marked(Fact::Proven))
                 .then(|| newest.clone()),
             setback,
@@ -512,7 +531,7 @@ impl<'a> Situation<'a> {
             SiteGate::Waiting(_) | SiteGate::Confined => true,
             // The window of another unit may open before that of this one.
             SiteGate::Open => update.policy.window.is_some() && !is_current,
-            SiteGate::Closed(..) => false,
+            SiteGate::Closed(..) | SiteGate::Halted(_) => false,
         };
         let earlier = self.verdicts.marked(&self.app.name, Fact::InUse).filter(|id| *id != newest);
         let ids = (is_expected || in_use(newest)).then_some(newest).into_iter().chain(earlier);
@@ -537,6 +556,12 @@ impl SiteTrial {
     /// Whether the unit has nothing to roll back to.
     pub(super) fn is_first(&self) -> bool {
         self.base.is_none() || self.is_one_way
+    }
+
+    /// Whether the unit tries a shared component even if that is placed elsewhere. It can't rely on the verdict from there, and
+    /// the component may move here later.
+    pub(super) fn tries_shared(&self) -> bool {
+        is_isolated(&self.newest) && (self.base.is_some() || self.pilot.is_some())
     }
 
     /// Makes the unit try until the version starts. A failed probe would leave the site without any, so only a
@@ -617,9 +642,27 @@ impl SiteTrial {
         }
     }
 
-    /// The report of a pilot to all sites, if there is anything to report.
-    pub(super) fn pilot_verdict(&self, rollouts: &Rollouts, app: &AppName) -> Option<PilotVerdict> {
-        let (is_planned, update) = (self.pilot?, self.app.update.as_deref()?);
+    /// The report to all sites, if there is anything to report.
+    pub(super) fn public_verdict(
+        &self,
+        rollouts: &Rollouts,
+        app: &AppName,
+    ) -> Option<PilotVerdict> {
+        if self.pilot.is_some() {
+            return self.pilot_verdict(rollouts, app);
+        }
+
+        let report = self.announces_failure.then(|| self.pilot_verdict(rollouts, app))??;
+        report
+            .failure
+            .is_some()
+            .then(|| PilotVerdict { failure: Some(WITHHELD_REASON.into()), ..report })
+    }
+
+    /// The result of the trial, as a pilot reports it.
+    fn pilot_verdict(&self, rollouts: &Rollouts, app: &AppName) -> Option<PilotVerdict> {
+        let is_planned = self.pilot == Some(true);
+        let update = self.app.update.as_deref()?;
         // The other sites know neither the values of this one nor their revisions.
         let version = self.setback.as_ref().map_or(&self.target, |setback| &setback.version);
         let trial = self.unit.trial(&version.id, version.retries);
@@ -652,11 +695,14 @@ impl SiteTrial {
             Outcome::Done => {
                 // A pilot without a reachable node for the changed components has proven nothing.
                 let is_site = self.unit.site().is_some();
+                let is_due = |spec: &ComponentSpec| {
+                    spec.per.is_some() == is_site
+                        || (self.tries_shared() && can_run(spec, &self.labels))
+                };
                 let mut changed = on_trial(&self.app, update).map(|(_, spec)| spec);
                 report.is_proven =
                     rollouts.verdicts.on(app, &update.id).any(|(_, one)| one.is_done)
-                        || !changed
-                            .any(|spec| spec.max_replicas() > 0 && spec.per.is_some() == is_site);
+                        || !changed.any(|spec| spec.max_replicas() > 0 && is_due(spec));
             }
         }
         Some(report)

@@ -42,7 +42,7 @@ pub(super) fn is_host(app: &App, labels: &Labels) -> bool {
 /// The unit of a node with `labels`: its site, unless it has none or may run only shared components. A node runs
 /// one version of an app, so shared components on a node of a site follow that site.
 pub(super) fn unit_of(app: &App, label: &str, labels: &Labels) -> RolloutUnit {
-    if let Some(unit) = offline_unit(app, labels) {
+    if let Some(unit) = own_unit(app, labels) {
         return unit;
     }
     // Only the nodes that have the same values can prove them together.
@@ -65,11 +65,18 @@ pub(super) fn has_left(unit: &RolloutUnit, labels: &Labels) -> bool {
     })
 }
 
-/// The unit of a node with `labels`, if the update of `app` sets its cell apart as an offline site.
-fn offline_unit(app: &App, labels: &Labels) -> Option<RolloutUnit> {
-    let offline = &app.update.as_ref()?.sites.as_ref()?.offline;
+/// Whether the update of `app` makes every cell that is not central a unit of its own.
+pub(super) fn is_isolated(app: &App) -> bool {
+    let plan = app.update.as_ref().and_then(|update| update.sites.as_ref());
+    plan.is_some_and(|plan| plan.central.is_some())
+}
+
+/// The unit of a node with `labels`, if the update of `app` sets its cell apart: it is offline, or not central.
+fn own_unit(app: &App, labels: &Labels) -> Option<RolloutUnit> {
+    let plan = app.update.as_ref()?.sites.as_ref()?;
     let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
-    offline.contains(cell).then(|| RolloutUnit::of_site(cell))
+    let is_confined = plan.central.as_ref().is_some_and(|central| !central.contains(cell));
+    (is_confined || plan.offline.contains(cell)).then(|| RolloutUnit::of_site(cell))
 }
 
 /// The last trial of one version in a unit, whatever its values were.

@@ -1,14 +1,17 @@
 //! The verdicts of all nodes, indexed by unit, so that one site's work does not grow with the number of sites.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use wattle_contracts::id::{AppName, NodeId};
+use wattle_contracts::id::{AppName, LabelSelector, NodeId};
 use wattle_contracts::record::{
-    Hlc, PilotVerdicts, RolloutUnit, SiteVersion, TrialSubject, UpdateVerdict, UpdateVerdicts,
+    Hardening, Hlc, PilotVerdicts, RolloutUnit, SiteVersion, TrialSubject, UpdateVerdict,
+    UpdateVerdicts,
 };
 
 use super::unit::UnitVerdicts;
 
+use crate::rights::Rights;
 use crate::roster::ClosedSites;
 
 /// The latest verdicts of each node.
@@ -20,6 +23,8 @@ pub(super) struct Verdicts {
     pub(super) pilots: BTreeMap<NodeId, PilotVerdicts>,
     /// The sites that will give no verdict any more.
     pub(super) closed_sites: ClosedSites,
+    /// The rights by which they are judged.
+    pub(super) rights: Option<Arc<Rights>>,
 }
 
 /// The units that have a verdict on one app.
@@ -52,6 +57,15 @@ pub(super) enum Fact {
 }
 
 impl Verdicts {
+    pub(super) fn hardening(&self) -> Option<&Hardening> {
+        self.rights.as_ref()?.hardening()
+    }
+
+    /// Whether `on` may select `node` by its bound labels.
+    pub(super) fn may_select(&self, on: &LabelSelector, node: NodeId) -> bool {
+        self.rights.as_ref().is_none_or(|rights| rights.bound_labels(node).may_match(on))
+    }
+
     pub(super) fn get(&self, node: NodeId, app: &AppName) -> Option<&UpdateVerdict> {
         self.by_node.get(&node)?.apps.get(app)
     }

@@ -8,11 +8,14 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::consensus::Lineage;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{Record, StoreEpochs, StoreEvent, StoreEventKind, StoreInstance};
+use wattle_contracts::record::{
+    Record, RecordKey, StoreEpochs, StoreEvent, StoreEventKind, StoreInstance,
+};
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_contracts::trust::UnixMillis;
 
 use super::Deletions;
+use crate::rights::Rights;
 
 /// The number of lineages of one store that one node keeps in its record.
 const KEPT_LINEAGES: usize = 3;
@@ -38,6 +41,25 @@ impl EpochDirectory {
             }
         }
         directory
+    }
+
+    /// Leaves out the statements of the nodes that have no say in a store. `get` looks up a record.
+    pub fn confined<'a>(
+        mut self,
+        rights: &Rights,
+        get: impl Fn(&RecordKey) -> Option<&'a Record>,
+    ) -> Self {
+        self.0.retain(|instance, events| {
+            let app = get(&RecordKey::App(instance.store.app.clone())).and_then(Record::app);
+            events.retain(|(writer, _)| rights.may_report_on(*writer, instance, app));
+            !events.is_empty()
+        });
+        self
+    }
+
+    /// Whether a [confined](Self::confined) directory depends on the record of `key`.
+    pub fn depends_on(key: &RecordKey) -> bool {
+        StoreEpochs::is_key(key) || matches!(key, RecordKey::App(_)) || Rights::is_about_rights(key)
     }
 
     /// Adds a statement of `writer`.

@@ -3,6 +3,9 @@
 //!
 //! A leaf holds no reports of other leaves. So the hubs state a rollback, and the success of the pilots, in an
 //! [`UpgradeOutcome`], which every node holds.
+//!
+//! In a hardened mesh only central nodes state that. A rollback there stops its own site, and the others only if it is at a pilot
+//! or at enough sites.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +30,16 @@ pub struct Reports {
     last_reported: BTreeMap<CellName, UnixMillis>,
     outcomes: BTreeMap<NodeId, UpgradeOutcome>,
     closed: ClosedSites,
+    hardened: Option<Hardened>,
+}
+
+/// The facts that limit the say of one site in a hardened mesh.
+#[derive(Debug, Clone)]
+struct Hardened {
+    central_nodes: BTreeSet<NodeId>,
+    /// The pilots of the declared upgrade.
+    pilots: BTreeSet<CellName>,
+    stop_after: usize,
 }
 
 /// A member in a node's view of the mesh.
@@ -50,22 +63,24 @@ pub enum Gate {
     Open,
     /// A pilot has yet to prove the release.
     Pilots,
-    /// A node has rolled the upgrade back.
+    /// A rollback has stopped the upgrade, everywhere or at this site.
     Failed,
 }
 
 impl Reports {
-    /// The reports among `records`, without those of revoked nodes, former ids and closed sites.
+    /// The reports among `records`, without those of revoked nodes, former ids and closed sites, or in another site's name.
     pub fn of<'a>(
         records: impl IntoIterator<Item = &'a Record>,
         rights: &Rights,
         closed: &ClosedSites,
     ) -> Self {
         let is_member = |node: NodeId| !rights.is_revoked(node) && rights.present(node) == node;
-        let counts =
-            |node, report: &UpgradeReport| is_member(node) && !closed.contains(&report.cell);
+        let counts = |node, report: &UpgradeReport| {
+            is_member(node) && !closed.contains(&report.cell) && rights.is_at(node, &report.cell)
+        };
 
         let mut reports = Self { closed: closed.clone(), ..Self::default() };
+        let mut pilots = BTreeSet::new();
         for record in records {
             let writer = record.version.writer;
             if let Some(report) = UpgradeReport::of(record).filter(|it| counts(writer, it)) {
@@ -79,13 +94,22 @@ impl Reports {
                 reports.add_report(writer, report, leaf_of(record).is_some());
             } else if let Some(mut outcome) = UpgradeOutcome::of(record)
                 && is_member(writer)
+ && !rights.is_confined(writer)
                 // A leaf can't know the results of the others.
                 && leaf_of(record).is_none()
             {
                 outcome.failure.take_if(|(node, report)| !counts(*node, report));
                 reports.add_outcome(writer, outcome);
+            } else if let Some(upgrade) = Upgrade::of(record) {
+                pilots = upgrade.pilots;
             }
         }
+
+        reports.hardened = rights.hardening().map(|hardening| Hardened {
+            central_nodes: rights.roster().filter(|node| rights.is_central(*node)).collect(),
+            pilots,
+            stop_after: hardening.stop_after as usize,
+        });
         reports
     }
 
@@ -105,12 +129,21 @@ impl Reports {
         self.nodes.iter().map(|(node, report)| (*node, report))
     }
 
-    /// A node that has rolled the upgrade `id` back, with its report.
+    /// A node whose rollback stops the upgrade `id` at all sites, with its report.
     pub fn failure(&self, id: Hlc) -> Option<(NodeId, &UpgradeReport)> {
         let restated = self.outcomes_of(id).filter_map(|(_, outcome)| outcome.failure.as_ref());
         // A node's own report is never older than a hub's copy of it.
-        let mut restated = restated.filter(|(node, _)| !self.nodes.contains_key(node));
-        self.rollbacks(id).next().or_else(|| restated.next().map(|(node, report)| (*node, report)))
+        let mut restated = restated.filter(|(node, _)| {
+            !self.nodes.contains_key(node) || self.rollbacks(id).any(|(other, _)| other == *node)
+        });
+        self.decisive_rollbacks(id)
+            .next()
+            .or_else(|| restated.next().map(|(node, report)| (*node, report)))
+    }
+
+    /// The sites at which a node has rolled the upgrade `id` back.
+    pub fn failed_sites(&self, id: Hlc) -> BTreeSet<CellName> {
+        self.rollbacks(id).map(|(_, report)| report.cell.clone()).collect()
     }
 
     /// Whether a hub has stated that all pilots have proven the upgrade `id`.
@@ -135,7 +168,7 @@ impl Reports {
 
     /// Whether the site `cell` may begin the upgrade `id`.
     pub fn gate(&self, id: Hlc, upgrade: &Upgrade, cell: &CellName) -> Gate {
-        if self.failure(id).is_some() {
+        if self.failure(id).is_some() || self.failed_sites(id).contains(cell) {
             Gate::Failed
         } else if upgrade.pilots.is_empty() || upgrade.pilots.contains(cell) || self.is_piloted(id)
         {
@@ -176,6 +209,7 @@ impl Reports {
                 node: one.node,
                 is_alive: one.is_alive,
                 is_neighbour: one.cell == cell && (one.is_alive || !self.moved.contains(&one.node)),
+                is_confined: one.cell != cell && self.is_confined(one.node),
                 report: report.map(|report| (report.upgrade, report.state)),
                 place: report.and_then(|report| report.place.clone()),
             }
@@ -192,6 +226,10 @@ impl Reports {
         seen: &[Seen<'_>],
         wall: UnixMillis,
     ) -> Option<UpgradeOutcome> {
+        if self.is_confined(me) {
+            return None;
+        }
+
         let blank = UpgradeOutcome { upgrade: id, piloted_at: None, failure: None };
         let own = self.outcomes.get(&me).filter(|own| own.upgrade == id).unwrap_or(&blank);
         let mut outcome = own.clone();
@@ -206,11 +244,14 @@ impl Reports {
             outcome.piloted_at = Some(wall);
         }
 
-        outcome.failure.take_if(|(node, _)| self.rollbacks(id).all(|(other, _)| other != *node));
+        outcome
+            .failure
+            .take_if(|(node, _)| self.decisive_rollbacks(id).all(|(other, _)| other != *node));
         let is_stated = outcome.failure.is_some()
             || self.outcomes_of(id).any(|(node, other)| node != me && other.failure.is_some());
         if !is_stated {
-            let failure = self.rollbacks(id).find(|(node, _)| self.in_leaves.contains(node));
+            let failure =
+                self.decisive_rollbacks(id).find(|(node, _)| self.in_leaves.contains(node));
             outcome.failure = failure.map(|(node, report)| (node, report.clone()));
         }
 
@@ -255,6 +296,18 @@ impl Reports {
 
     fn piloted_at(&self, id: Hlc) -> Option<UnixMillis> {
         self.outcomes_of(id).filter_map(|(_, outcome)| outcome.piloted_at).min()
+    }
+
+    fn is_confined(&self, node: NodeId) -> bool {
+        self.hardened.as_ref().is_some_and(|it| !it.central_nodes.contains(&node))
+    }
+
+    /// The rollbacks that stop the upgrade `id` at all sites.
+    fn decisive_rollbacks(&self, id: Hlc) -> impl Iterator<Item = (NodeId, &UpgradeReport)> {
+        let too_few =
+            self.hardened.as_ref().filter(|it| self.failed_sites(id).len() < it.stop_after);
+        self.rollbacks(id)
+            .filter(move |(_, report)| too_few.is_none_or(|it| it.pilots.contains(&report.cell)))
     }
 
     fn rollbacks(&self, id: Hlc) -> impl Iterator<Item = (NodeId, &UpgradeReport)> {

@@ -94,6 +94,7 @@ impl Machine {
             node: self.id,
             is_alive: self.is_alive(),
             is_neighbour: true,
+            is_confined: false,
             report: report.map(|(_, (state, _))| (ID, *state)),
             place: report.and_then(|(_, (_, place))| place.clone()),
         }
@@ -202,7 +203,8 @@ fn turn_at(turns: &mut Turns, second: u64, is_alive: bool, state: Option<Upgrade
     let report = state.map(|state| (ID, state));
     let place = report.map(|_| UpgradePlace { ticket: Some(1), ..UpgradePlace::default() });
     let node = NodeId::from_bytes([0; 32]);
-    let peers = vec![Peer { node, is_alive, is_neighbour: true, report, place }];
+    let peers =
+        vec![Peer { node, is_alive, is_neighbour: true, is_confined: false, report, place }];
     let around = Surroundings { peers, ..Surroundings::default() };
     turns.next(Time::since_start(Duration::from_secs(second)), &around)
 }

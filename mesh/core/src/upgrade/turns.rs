@@ -19,6 +19,8 @@
 //!
 //! A peer that hangs in its trial looks dead, and its claim may not have arrived. So a peer that disappears keeps its
 //! place for as long as a rollback would take to bring it back.
+//!
+//! In a hardened mesh, a peer at another site that is not central holds a node up only for a limited time, whatever it reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,6 +53,9 @@ const ANSWER_TIME: Duration = Duration::from_secs(60);
 /// Maximum wait for the stores of all other sites together, in multiples of the wait for one.
 const MAX_STORE_WAITS: u32 = 5;
 
+/// Maximum total wait for a [confined](Peer::is_confined) peer, in multiples of the time of a failed trial.
+const MAX_CONFINED_WAITS: u32 = 2;
+
 /// Maximum number of tickets that a report answers.
 const MAX_ANSWERS: usize = 8;
 
@@ -71,6 +76,10 @@ pub struct Turns {
     needed_since: BTreeMap<String, Time>,
     /// The time at which another site's store first held this node back.
     held_since: Option<Time>,
+    /// The total time for which each confined peer has held this node up.
+    waited: BTreeMap<NodeId, Duration>,
+    /// The time of the last step, unless this node had its own reason to wait then.
+    last_ready: Option<Time>,
 }
 
 /// The facts that decide on a turn.
@@ -101,6 +110,8 @@ pub struct Peer {
     pub is_alive: bool,
     /// Whether it is in this node's site. One that has gone silent after a move away from it is not.
     pub is_neighbour: bool,
+    /// Whether the mesh is hardened, and it is at another site that is not central.
+    pub is_confined: bool,
     /// The upgrade and state in its last report.
     pub report: Option<(Hlc, UpgradeState)>,
     /// The place in that report.
@@ -132,7 +143,7 @@ pub enum Turn {
 /// The reason why a node does not switch now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Delay {
-    /// A failure stops the upgrade everywhere.
+    /// A failure stops the upgrade everywhere, or at this node's site.
     #[error("another node has rolled the upgrade back")]
     Failed,
     /// It does not have the program yet, for this reason.
@@ -203,6 +214,8 @@ impl Turns {
             last_seen: BTreeMap::new(),
             needed_since: BTreeMap::new(),
             held_since: None,
+            waited: BTreeMap::new(),
+            last_ready: None,
         }
     }
 
@@ -214,8 +227,11 @@ impl Turns {
 
         if let Some(delay) = own_delay(around) {
             self.held_since = None;
+            self.last_ready = None;
             return self.stand_aside(delay);
         }
+
+        self.note_waits(now, &around.peers);
         if let Some(delay) = self.store_delay(now, around) {
             return self.stand_aside(delay);
         }
@@ -274,6 +290,26 @@ impl Turns {
         self.last_seen = seen.collect();
     }
 
+    fn note_waits(&mut self, now: Time, peers: &[Peer]) {
+        let elapsed = now.since(self.last_ready.replace(now).unwrap_or(now));
+        for peer in peers.iter().filter(|peer| peer.is_confined) {
+            let holds = match self.hold(now, peer) {
+                Hold::None => peer.has_turn(),
+                Hold::Unanswered => self.place.ticket.is_some(),
+                Hold::GoesFirst | Hold::Older | Hold::Absent => true,
+            };
+            if holds {
+                *self.waited.entry(peer.node).or_default() += elapsed;
+            }
+        }
+    }
+
+    fn has_given_up_on(&self, peer: &Peer) -> bool {
+        self.waited
+            .get(&peer.node)
+            .is_some_and(|waited| *waited > self.trial_time * MAX_CONFINED_WAITS)
+    }
+
     fn note_votes(&mut self, now: Time, votes: &[Vote]) {
         // A rank only rises: two nodes that each take the other for the earlier one could both go without an answer.
         if !self.place.is_central && votes.iter().any(|vote| vote.is_foreign) {
@@ -305,7 +341,7 @@ impl Turns {
         let candidates = around.peers.iter().filter(|peer| peer.has_turn() || !peer.is_alive);
         let mut in_turn = BTreeSet::new();
         let mut overdue = BTreeSet::new();
-        for peer in candidates {
+        for peer in candidates.filter(|peer| !self.has_given_up_on(peer)) {
             if self.hold(now, peer) == Hold::GoesFirst {
                 in_turn.insert(peer.node);
             } else if peer.has_turn() && self.was_seen_within(now, peer, self.trial_time) {
@@ -339,7 +375,7 @@ impl Turns {
 
     fn hold(&self, now: Time, peer: &Peer) -> Hold {
         let is_finished = peer.report.is_some_and(|(of, it)| of == self.upgrade && it.is_final());
-        if is_finished {
+        if is_finished || self.has_given_up_on(peer) {
             Hold::None
         } else if peer.is_alive {
             self.hold_of_live(peer)

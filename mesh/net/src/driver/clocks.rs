@@ -89,7 +89,7 @@ impl Driver {
 
     pub(super) fn check_clock(&mut self, now: Time, wall: UnixMillis) {
         let before = WrongClock::before(&self.registry.watch_own().borrow(), wall);
-        let others = &self.clocks.others;
+        let others = self.counted_clocks();
         self.registry.set_peer_time(before.and_then(|_| others.median(now)));
         // If the peers agree with this clock, the certificate was dated by a wrong one.
         let before = before.filter(|_| others.is_empty());
@@ -119,7 +119,11 @@ impl Driver {
 
     /// Whether this clock is ahead of those of most peers, and of more than one.
     pub(super) fn is_clock_ahead(&self) -> bool {
-        let off = self.clocks.others.off(self.now(), self.config.clock.now());
+        let off = self.counted_clocks().off(self.now(), self.config.clock.now());
         off.is_some_and(|off| off.is_ahead && off.from > 1)
+    }
+
+    fn counted_clocks(&self) -> OtherClocks {
+        self.clocks.others.counted(&self.registry.rights(), self.cell_directory.own())
     }
 }

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{OfflineSite, RecordBody, RecordKey};
 use wattle_mesh_core::cells::CellPlan;
+use wattle_mesh_core::cells::vetting::VettedSummaries;
 use wattle_mesh_core::mux;
 use wattle_mesh_core::node::{Config as NodeConfig, MeshNode};
 use wattle_mesh_core::offline::OfflineSites;
@@ -178,6 +179,7 @@ pub(crate) async fn start(
         renewing: Renewing::new(node),
         slow_links: SlowLinkWatch::default(),
         clocks: Clocks::default(),
+        summaries: VettedSummaries::default(),
         duplicates: Duplicates::default(),
         wrong_clock: watch::channel(None).0,
         peer_times: watch::Sender::default(),

@@ -29,6 +29,9 @@ pub struct UpgradeReply {
     /// The unfinished sites whose window can't open, because they have no value `zone`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub sites_without_zone: BTreeSet<CellName>,
+    /// The sites of a hardened mesh whose rollbacks stop only themselves.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_sites: BTreeSet<CellName>,
 }
 
 /// An upgrade and its declaration.

@@ -22,6 +22,9 @@ pub(crate) async fn notice(client: &Client) -> String {
     let count = behind().count();
     let state = match failure(&reply) {
         Some(failed) => format!("has stopped: {}", line(failed)),
+        None if !reply.stopped_sites.is_empty() => {
+            format!("has stopped at {}", stopped_sites(&reply))
+        }
         None if count == 0 => return String::new(),
         None if behind().all(|node| node.window.is_some()) => {
             format!("waits for its window on {count} of the nodes")
@@ -65,7 +68,18 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
         })
         .collect();
 
-    let waiting = || covered(reply).filter(|node| node.state == UpgradeState::Waiting);
+    if !reply.stopped_sites.is_empty() {
+        notes.push(format!(
+            "a rollback has stopped the upgrade at {}, but not at the other sites; to try again, repeat the upgrade",
+            stopped_sites(reply)
+        ));
+    }
+
+    let waiting = || {
+        covered(reply).filter(|node| {
+            node.state == UpgradeState::Waiting && !reply.stopped_sites.contains(&node.cell)
+        })
+    };
     let away = listed(waiting().filter(|it| !it.is_reachable && !it.is_offline).map(name), ", ");
     if !away.is_empty() {
         notes.push(format!("unreachable nodes upgrade when they return: {away}"));
@@ -202,9 +216,15 @@ pub(super) fn covered(reply: &UpgradeReply) -> impl Iterator<Item = &NodeUpgrade
     reply.nodes.iter().filter(covers)
 }
 
-/// A node that has rolled the declared upgrade back.
+/// A node whose rollback has stopped the declared upgrade at all sites.
 pub(super) fn failure(reply: &UpgradeReply) -> Option<&NodeUpgrade> {
-    covered(reply).find(|node| node.state == UpgradeState::RolledBack)
+    covered(reply).find(|node| {
+        node.state == UpgradeState::RolledBack && !reply.stopped_sites.contains(&node.cell)
+    })
+}
+
+fn stopped_sites(reply: &UpgradeReply) -> String {
+    listed(reply.stopped_sites.iter().map(|id| site(reply, id)), ", ")
 }
 
 /// The name of the site with this id.

@@ -71,8 +71,11 @@ async fn follow_nodes(
         }
 
         // A node that switches is unreachable for a while.
-        let is_here =
-            |node: &&NodeUpgrade| node.is_reachable || (node.state.has_turn() && !node.is_offline);
+        let is_here = |node: &&NodeUpgrade| {
+            node.is_reachable
+                || node.state == UpgradeState::RolledBack
+                || (node.state.has_turn() && !node.is_offline)
+        };
         last_here.extend(covered(&reply).filter(is_here).map(|node| (node.node, Instant::now())));
         // One that stays away for longer than a trial has not begun, and upgrades when it returns.
         let takes_part = |node: &&NodeUpgrade| {
@@ -107,7 +110,10 @@ async fn follow_nodes(
         let lines = listed(behind.iter().map(|node| line(node)), "; ");
         if behind.is_empty() {
             break Ok(());
-        } else if behind.iter().all(|node| node.state.is_final()) {
+        } else if behind
+            .iter()
+            .all(|node| node.state.is_final() || reply.stopped_sites.contains(&node.cell))
+        {
             break Err(anyhow!("not all nodes run Wattle {version}: {lines}"));
         }
 
@@ -144,7 +150,11 @@ pub(crate) async fn settle(client: &Client, cell: &CellName, wait: Duration) -> 
     let reply: UpgradeReply = client.get(PATH).await.ok()?;
     let is_due =
         |node: &NodeUpgrade| node.cell == *cell && node.is_reachable && !node.state.is_final();
-    if wait.is_zero() || !covered(&reply).any(is_due) || failure(&reply).is_some() {
+    if wait.is_zero()
+        || !covered(&reply).any(is_due)
+        || failure(&reply).is_some()
+        || reply.stopped_sites.contains(cell)
+    {
         return None;
     }
 

@@ -134,8 +134,12 @@ pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence
     let (records, view, mut evidence) = (mesh.records(), mesh.view(), MigrationEvidence::default());
     let Some(record) = records.get(&RecordKey::App(provider.app.clone())) else { return evidence };
     let Some(app) = record.app() else { return evidence };
-    for report in records.iter().filter_map(UpdateVerdicts::of) {
-        if let Some(verdict) = report.apps.get(&app.name) {
+    let rights = mesh.rights();
+    for record in records.iter() {
+        if let Some(report) = UpdateVerdicts::of(record)
+            && let Some(verdict) = report.apps.get(&app.name)
+            && rights.may_judge(record.version.writer, app, &verdict.update)
+        {
             evidence.add_verdict(app, &provider.name, verdict);
         }
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{TimerRun, TimerRuns};
+use wattle_contracts::record::{Record, RecordKey, TimerRun, TimerRuns};
 use wattle_mesh_core::timers::{Firing, Output, TimerId, is_from_wrong_clock};
-use wattle_mesh_net::{RecordSnapshot, WallClock};
+use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_local::timestamp::rfc3339;
 
 /// The last run of a timer, on whichever node that was.
@@ -15,7 +15,9 @@ pub(crate) struct LastRun {
 }
 
 /// The last run of each timer, by what the nodes have written.
-pub(crate) fn last_runs(records: &RecordSnapshot) -> BTreeMap<TimerId, LastRun> {
+pub(crate) fn last_runs(mesh: &Mesh) -> BTreeMap<TimerId, LastRun> {
+    let records = mesh.records();
+    let rights = mesh.rights();
     let mut last: BTreeMap<TimerId, LastRun> = BTreeMap::new();
     let now = WallClock::default().now();
     // One site's success must not hide another's failure.
@@ -23,7 +25,11 @@ pub(crate) fn last_runs(records: &RecordSnapshot) -> BTreeMap<TimerId, LastRun> 
         (!is_from_wrong_clock(run.planned, now), run.planned, run.failure.is_some())
     };
     for record in records.iter() {
-        let Some(TimerRuns { app, timers, .. }) = TimerRuns::of(record) else { continue };
+        let Some(mut runs) = TimerRuns::of(record) else { continue };
+        let declared = records.get(&RecordKey::App(runs.app.clone())).and_then(Record::app);
+        rights.confine_runs(record.version.writer, &mut runs, declared);
+
+        let TimerRuns { app, timers, .. } = runs;
         for (name, run) in timers {
             let id = TimerId { app: app.clone(), name };
             if last.get(&id).is_none_or(|known| order(&known.run) < order(&run)) {

@@ -1,7 +1,7 @@
 //! Describes the update of an app with sites.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use wattle_contracts::id::CellName;
@@ -32,7 +32,8 @@ pub(crate) fn describe_sites(
     (app, at): (&App, Hlc),
     with_reasons: bool,
 ) -> Option<UpdateInfo> {
-    let supplies = |site: CellName| supply_of(site, view, records);
+    let holds_all = holds_all_values(updates, view);
+    let supplies = |site: CellName| supply_of(site, holds_all, view, records);
     let (label, overview) = updates.with(|rollouts| {
         let report = rollouts.site_report(app, at, WallClock::default().now(), &supplies)?;
         let known = nodes_of_update(view, app).into_iter().map(|node| UnitNode {
@@ -89,6 +90,7 @@ pub(crate) fn describe_sites(
         sites: Some(SitesUpdateInfo {
             label: label.clone(),
             partial: view.is_partial,
+            halted: overview.is_halted(),
             has_window: overview.has_window,
             sites: overview.units.iter().map(site).collect(),
             unplaced: overview.unplaced.clone(),
@@ -103,7 +105,8 @@ pub(crate) fn site_findings(
     (view, records): (&View, &RecordSnapshot),
     (app, at): (&App, Hlc),
 ) -> Option<BTreeMap<(String, String), HealthFinding>> {
-    let supplies = |site: CellName| supply_of(site, view, records);
+    let holds_all = holds_all_values(updates, view);
+    let supplies = |site: CellName| supply_of(site, holds_all, view, records);
     updates.with(|rollouts| {
         let report = rollouts.site_report(app, at, WallClock::default().now(), &supplies)?;
         let names = NodeNamer::new(view);
@@ -146,10 +149,24 @@ pub(crate) fn site_findings(
     })
 }
 
+/// Whether this node gets the values of all sites.
+fn holds_all_values(updates: &Updates, view: &View) -> bool {
+    let is_among = |cells: &BTreeSet<CellName>| {
+        view.nodes.values().any(|node| node.is_self && cells.contains(&node.cell))
+    };
+    !view.is_partial
+        && updates.with(|rollouts| rollouts.hardening().is_none_or(|it| is_among(&it.central)))
+}
+
 /// The values of `site`, unless this node can't tell whether it has any: a leaf gets only its own.
-fn supply_of(site: CellName, view: &View, records: &RecordSnapshot) -> Option<SiteSupply> {
+fn supply_of(
+    site: CellName,
+    holds_all: bool,
+    view: &View,
+    records: &RecordSnapshot,
+) -> Option<SiteSupply> {
     let is_own = || view.nodes.values().any(|node| node.is_self && node.cell == site);
-    let is_known = !view.is_partial || records.get(&SiteValues::key(&site)).is_some() || is_own();
+    let is_known = holds_all || records.get(&SiteValues::key(&site)).is_some() || is_own();
     is_known.then(|| SiteSupply::read(site, |key| records.get(key)))
 }
 
@@ -164,7 +181,7 @@ fn state_of(update: &SiteUpdate) -> SiteUpdateState {
         SiteUpdate::Updating => SiteUpdateState::Updating,
         SiteUpdate::Unseen => SiteUpdateState::NotSeen,
         SiteUpdate::AwaitsWindow(_) => SiteUpdateState::Scheduled,
-        SiteUpdate::Withheld => SiteUpdateState::Withheld,
+        SiteUpdate::Withheld | SiteUpdate::Halted => SiteUpdateState::Withheld,
         SiteUpdate::AwaitsPilots => SiteUpdateState::Waiting,
         SiteUpdate::Excluded => SiteUpdateState::Excluded,
         SiteUpdate::Done => SiteUpdateState::Done,

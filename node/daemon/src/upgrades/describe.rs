@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{Hlc, OfflineSite, Upgrade, UpgradeReport, UpgradeState};
+use wattle_contracts::record::{Hardening, Hlc, OfflineSite, Upgrade, UpgradeReport, UpgradeState};
 use wattle_mesh_core::roster::{ClosedSites, Roster};
 use wattle_mesh_core::sites::site_zone;
 use wattle_mesh_core::upgrade::{Opening, Reports};
@@ -65,11 +65,15 @@ pub(crate) fn describe(mesh: &Mesh) -> UpgradeReply {
         awaits_pilots: false,
         waiver: None,
         sites_without_zone: BTreeSet::new(),
+        stopped_sites: BTreeSet::new(),
     };
     let Some(record) = records.get(&Upgrade::key()) else { return reply };
     let Some((id, release)) = upgrade else { return reply };
 
     reply.awaits_pilots = !release.pilots.is_empty() && !reports.is_piloted(id);
+    if failure.is_none() {
+        reply.stopped_sites = reports.failed_sites(id);
+    }
     reply.waiver = waiver_of(&records).filter(|waiver| waiver.upgrade == id);
     add_windows(&mut reply, &records, &reports, id, &release, &own_cell);
     let by = signer(record.version.writer, &records, Some(&rights));
@@ -138,11 +142,14 @@ fn add_windows(
     let Some(window) = &upgrade.window else { return };
     let wall = WallClock::default().now();
 
-    // A leaf holds only its own site's values.
+    // A leaf holds only its own site's values, and in a hardened mesh so does any site that is not central.
+    let hardening = records.get(&Hardening::key()).and_then(Hardening::of);
+    let holds_all = !reply.partial && hardening.is_none_or(|it| it.central.contains(own_cell));
     let waits = |node: &&mut NodeUpgrade| {
         node.state == UpgradeState::Waiting
             && upgrade.covers(&node.cell)
-            && (!reply.partial || node.cell == *own_cell)
+            && !reply.stopped_sites.contains(&node.cell)
+            && (holds_all || node.cell == *own_cell)
     };
     for node in reply.nodes.iter_mut().filter(waits) {
         let zone = window.zone.clone().or_else(|| site_zone(&node.cell, |key| records.get(key)));

@@ -38,15 +38,19 @@ impl ReplicaHost {
     /// The histories of all stores, by this node's records.
     pub fn epochs(&self) -> Arc<EpochDirectory> {
         let mut known = lock(&self.epochs);
-        let Some(records) = self.state.mesh().map(|mesh| mesh.records()) else {
-            return Arc::default();
-        };
+        let Some(mesh) = self.state.mesh() else { return Arc::default() };
+        let records = mesh.records();
         let current = known.take().filter(|known| {
-            records.changed_since(known.changes).is_some_and(|mut it| !it.any(StoreEpochs::is_key))
+            records
+                .changed_since(known.changes)
+                .is_some_and(|mut it| !it.any(EpochDirectory::depends_on))
         });
         let directory = match current {
             Some(known) => known.directory,
-            None => Arc::new(EpochDirectory::read(records.iter())),
+            None => Arc::new(
+                EpochDirectory::read(records.iter())
+                    .confined(&mesh.rights(), |key| records.get(key)),
+            ),
         };
         *known =
             Some(KnownEpochs { directory: Arc::clone(&directory), changes: records.changes() });

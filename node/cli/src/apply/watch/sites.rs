@@ -240,7 +240,9 @@ fn is_held(all: &SitesUpdateInfo) -> bool {
 /// The effect of a failure on the other sites, as a line.
 fn rest(all: &SitesUpdateInfo) -> String {
     let done: Vec<_> = all.sites.iter().filter(|site| runs_version(site)).collect();
-    let held = if is_held(all) {
+    let held = if all.halted {
+        "it failed at too many sites, so no further site takes it; "
+    } else if is_held(all) {
         "it failed at a pilot, so the other sites keep their version; "
     } else {
         ""

@@ -239,7 +239,7 @@ fn describe_apps(
 ) -> AppsReply {
     let MeshSnapshot { view, desired, .. } = *snapshot;
     let records = state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
-    let runs = last_runs(&records);
+    let runs = state.mesh().map(last_runs).unwrap_or_default();
     let (mut apps, statuses) = (snapshot.describe_apps(), running.statuses());
     for (info, app) in apps.iter_mut().zip(snapshot.apps) {
         info.timers =
