@@ -2,6 +2,7 @@
 
 mod labels;
 mod messages;
+mod questions;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

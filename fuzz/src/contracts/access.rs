@@ -2,7 +2,9 @@
 
 use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId, OperatorKey};
-use wattle_contracts::trust::{AccessBody, AccessError, AccessToken, UnixMillis};
+use wattle_contracts::trust::{
+    AccessBody, AccessError, AccessToken, Audience, KeyProof, UnixMillis,
+};
 use wattle_contracts::wire;
 
 use super::{flipped, member, mesh, node};
@@ -29,6 +31,10 @@ pub fn holds(data: &[u8]) {
         assert_eq!(OperatorCallProof::read(&written).as_ref(), Ok(&(proof.clone(), arguments)));
         assert_eq!(proof.with(arguments).as_ref(), Ok(&written));
         check_proof(&proof, &call().asks(arguments));
+    }
+    if let Ok(proof) = wire::decode::<KeyProof>(data) {
+        let _ = proof.is_fresh(UnixMillis(u64::MAX));
+        assert!(!proof.is_for(Audience::Socket("a challenge that nobody has signed")));
     }
     issued(data);
     asked(data);

@@ -14,7 +14,7 @@ use wattle_node_api::{
 use wattle_node_local::data_dir::{self, DataDir, OPERATOR_KEY, SERVICE_DATA, SERVICE_SOCKET};
 
 use super::{output, token};
-use crate::user_keys::UserKeys;
+use crate::user_keys::{UserKeys, usual_operator_key};
 
 /// The node that a command connects to, and the output format.
 #[derive(Args, Clone, Default)]
@@ -105,7 +105,9 @@ impl NodeArgs {
                  node id on that machine, or wattle node ls, shows it)"
             )
         })?;
-        let token = self.token.as_deref().map(|token| token::read(token, node)).transpose()?;
+        let key = self.operator_key.clone().unwrap_or_else(|| usual_operator_key(&self.data));
+        let token =
+            self.token.as_deref().map(|token| token::read(token, node, &key)).transpose()?;
         Ok(ApiTransport::Network { at: at.clone(), node, token })
     }
 

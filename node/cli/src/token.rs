@@ -1,10 +1,10 @@
 //! `wattle access token`, and the parsing of access tokens.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{MeshId, NodeId, OperatorKey};
@@ -91,20 +91,33 @@ impl Token {
 }
 
 /// Reads a token for `node` from the argument itself, a file, or (`-`) standard input. Returns its text form.
-pub(super) fn read(said: &str, node: NodeId) -> Result<String> {
+///
+/// A token for all nodes is limited to `node` if `key_file` has its key, so that this node can't use it at another.
+pub(super) fn read(said: &str, node: NodeId, key_file: &Path) -> Result<String> {
+    let token = parse(said)?;
+    if let Some(only) = token.body.node {
+        ensure!(only == node, "the token was not sent, because it is valid only for node {only}");
+        return Ok(token.to_text()?);
+    }
+
+    let is_genuine = token.verify(token.body.mesh, node, token.body.issued).is_ok();
+    let token = match data_dir::read_key(key_file) {
+        Ok(key) if is_genuine && key.public() == *token.body.key.as_bytes() => {
+            AccessToken::sign(&key, AccessBody { node: Some(node), ..token.body })?
+        }
+        _ => token,
+    };
+    Ok(token.to_text()?)
+}
+
+fn parse(said: &str) -> Result<AccessToken> {
     // A command may create several clients, and standard input can be read only once.
-    static FROM_INPUT: OnceLock<String> = OnceLock::new();
+    static FROM_INPUT: OnceLock<AccessToken> = OnceLock::new();
     if let Some(token) = FROM_INPUT.get().filter(|_| said == "-") {
         return Ok(token.clone());
     }
 
     let text = credential_argument(Credential::Token, said)?;
     let token = AccessToken::from_text(&text).context("this token can't be used")?;
-    // The wrong node could use it at the right one.
-    if let Some(other) = token.body.node.filter(|other| *other != node) {
-        bail!("the token was not sent, because it is valid only for node {other}");
-    }
-
-    let token = token.to_text()?;
     Ok(if said == "-" { FROM_INPUT.get_or_init(|| token).clone() } else { token })
 }

@@ -1,6 +1,6 @@
 //! The API over TCP: authentication, authorization and auditing.
 
-mod raw_tls;
+pub(crate) mod raw_tls;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

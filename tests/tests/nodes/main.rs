@@ -86,6 +86,7 @@ mod nat;
 mod neighbours;
 mod networks;
 mod old_backups;
+mod operator_rights;
 mod orphans;
 mod outgoing_http;
 mod parity;
