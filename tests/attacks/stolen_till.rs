@@ -3,6 +3,7 @@
 mod labels;
 mod messages;
 mod questions;
+mod stores;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

@@ -68,6 +68,22 @@ pub enum BlobOperation {
     },
 }
 
+impl BlobOperation {
+    /// Whether it may change the store.
+    pub fn is_write(&self) -> bool {
+        !matches!(
+            self,
+            Self::GetContainer
+                | Self::ContainerExists
+                | Self::ContainerInfo
+                | Self::ListObjects(_)
+                | Self::HasObject(_)
+                | Self::ObjectInfo(_)
+                | Self::GetData { .. }
+        )
+    }
+}
+
 /// An object with its container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectId {

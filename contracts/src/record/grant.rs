@@ -104,11 +104,13 @@ pub enum Rule {
     Operator,
     /// The target has an instance for each site, and the caller is at another site.
     Site,
+    /// The node is not among the `writers` of the store.
+    Writers,
 }
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Rule; 16] = [
+    pub const ALL: [Rule; 17] = [
         Rule::Contract,
         Rule::Function,
         Rule::Bucket,
@@ -125,6 +127,7 @@ impl Rule {
         Rule::Route,
         Rule::Operator,
         Rule::Site,
+        Rule::Writers,
     ];
 
     /// The rule's name in errors and metrics.
@@ -146,6 +149,7 @@ impl Rule {
             Rule::Route => "route",
             Rule::Operator => "operator",
             Rule::Site => "site",
+            Rule::Writers => "writers",
         }
     }
 }

@@ -7,6 +7,7 @@
 pub mod egress;
 pub mod ingress;
 pub mod operators;
+pub mod senders;
 pub mod sockets;
 
 use wattle_contracts::id::{ComponentId, ContractId};

@@ -451,7 +451,17 @@ impl DesiredState {
             Target::Component(_) => None,
             Target::Provider(spec) => Some(spec),
         };
-        Ok(CallTarget { id, provider, site: target.site() })
+        let hosts = self.hardening().and_then(|_| self.hosts_of(id));
+        Ok(CallTarget { id, provider, site: target.site(), hosts })
+    }
+
+    /// The `on` of the component `id` in the version in force, in the newest one, and in the one before that.
+    fn hosts_of<'a>(&'a self, id: &ComponentId) -> Option<[&'a LabelSelector; 3]> {
+        let on = |app: &'a App| Some(&app.components.get(&id.name)?.on);
+        let in_force = on(self.app(&id.app)?)?;
+        let newest = self.update(&id.app).map(|update| &update.declared);
+        let previous = newest.and_then(|app| on(&app.update.as_ref()?.previous));
+        Some([in_force, newest.and_then(on).unwrap_or(in_force), previous.unwrap_or(in_force)])
     }
 
     /// The digest of the version in which the component `id` is to run on this node.

@@ -8,6 +8,7 @@ mod catalog;
 mod faults;
 mod moment;
 mod name;
+mod seal;
 mod search;
 mod stamp;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub use self::catalog::{Catalog, Cleanup, Run};
 pub use self::faults::Faults;
 pub use self::moment::{MomentSearch, Period, Unrestorable};
 pub use self::name::{RunId, SegmentName};
+pub use self::seal::Seal;
 pub use self::search::{SourceReport, SourceRole, SourceSearch, Urgency};
 pub use self::stamp::{EffectStamp, HISTORY_MARK, MARK, is_mark, without_stamps};
 use crate::desired_state::DesiredState;

@@ -14,6 +14,7 @@ mod layout;
 mod peers;
 mod replica;
 mod row;
+mod unmerged;
 mod vector;
 
 pub use admission::{Admission, Selection, deleted_before};
@@ -23,6 +24,7 @@ pub use layout::{Eligible, Layout};
 pub use peers::{Exchange, Peers, Summary};
 pub use replica::{Changes, Head, Replica, Stage, Table, name_of, split_name};
 pub use row::{Conflict, Written};
+pub use unmerged::Unmerged;
 pub use vector::{Dot, Vector};
 use wattle_contracts::wire::WireError;
 

@@ -18,6 +18,7 @@ use wattle_contracts::wire::reasons::Reason;
 pub use self::copy::CopySchema;
 pub use self::history::{MigrationEvidence, RewrittenMigration, check_history, check_versions};
 use crate::desired_state::DesiredState;
+use crate::rollout::Outcome;
 use crate::time::Time;
 
 /// Timeout of one request for the status of migrations.
@@ -105,6 +106,17 @@ impl<'a> Schema<'a> {
         [in_force].into_iter().chain(others).find_map(|spec| {
             let schema = Self::of(spec).filter(|schema| schema.id() == id)?;
             Some((schema, if spec.kind == in_force.kind { in_force } else { spec }))
+        })
+    }
+
+    /// Whether `id` is the schema of an update that has failed. Only a writer may have that applied, whereas any reader that
+    /// tries a new version needs its schema.
+    pub fn has_failed(desired: &'a DesiredState, provider: &ComponentId, id: Digest) -> bool {
+        let is_it = |schema: Option<Self>| schema.is_some_and(|schema| schema.id() == id);
+        desired.update(&provider.app).is_some_and(|update| {
+            matches!(update.outcome, Outcome::WentBack(_) | Outcome::Stopped(_))
+                && is_it(Self::in_app(&update.declared, &provider.name))
+                && !is_it(Self::due(desired, provider))
         })
     }
 

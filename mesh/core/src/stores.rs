@@ -20,6 +20,7 @@ mod reports;
 mod restored_mesh;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 use wattle_contracts::id::Labels;
 use wattle_contracts::record::{App, AppVersion, ProviderSpec, Record, RecordKey, StoreInstance};
@@ -38,6 +39,7 @@ pub use self::leader_call::{AttemptFailure, LeaderCall};
 pub use self::leader_search::{Leader, LeaderSearch};
 pub use self::reports::has_lost_entries;
 pub use self::restored_mesh::{RestoredMesh, RestoredPeer};
+pub use self::writers::{Writers, is_open_to_sites};
 use crate::consensus::{Placement, Seat, Standing};
 use crate::desired_state::DesiredState;
 

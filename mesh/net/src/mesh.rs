@@ -208,6 +208,16 @@ impl Mesh {
                 })?
             }
         };
+        let route = match route {
+            PeerRoute::Direct(_) => route,
+            PeerRoute::Through(_) => {
+                let trusted = self.inner.peers.trusted(route, &self.rights(), [self.node_id(), to]);
+                trusted.ok_or_else(|| {
+                    let text = format!("no central site relays to {to}; the call was not begun");
+                    CallError::unprocessed(ErrorKind::Unreachable, text)
+                })?
+            }
+        };
         let (link, payload) = match route {
             PeerRoute::Direct(link) => (link, payload(false).map_err(unwritable)?),
             PeerRoute::Through(link) => {

@@ -9,6 +9,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::routing::relay::may_relay;
 
 use super::calls::PeerLink;
 use super::gossip::synthetic;
@@ -111,6 +113,28 @@ impl Peers {
             table.want(node);
         }
         table.route(node)
+    }
+
+    /// `route`, unless its relay may not carry a call from `origin` to `node`. It is then replaced with a direct connection,
+    /// or with a central relay.
+    pub(super) fn trusted(
+        &self,
+        route: PeerRoute,
+        rights: &Rights,
+        [origin, node]: [NodeId; 2],
+    ) -> Option<PeerRoute> {
+        let PeerRoute::Through(link) = &route else { return Some(route) };
+        if may_relay(rights, link.peer(), [origin, node]) {
+            return Some(route);
+        }
+
+        let table = self.read();
+        table.want(node);
+        if let Some(peer) = table.peers.get(&node) {
+            return Some(PeerRoute::Direct(peer.link.clone()));
+        }
+        let central = table.peers.iter().find(|(id, peer)| !peer.near && rights.is_central(**id));
+        central.map(|(_, peer)| PeerRoute::Through(peer.link.clone()))
     }
 
     /// A connection to `node`, if one comes up within `patience`.

@@ -17,6 +17,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::MessageCall;
+use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::routing::relay::{RelayGuard, RelayRefusal, check_next};
 use wattle_mesh_core::routing::replay_window::Taken;
 
@@ -119,6 +120,7 @@ impl Relays {
     /// Forwards a call received from `from` towards its target.
     pub(super) async fn pass_on(
         &self,
+        rights: Arc<Rights>,
         from: NodeId,
         mut header: CallHeader,
         payload: Bytes,
@@ -131,7 +133,11 @@ impl Relays {
         let begun = self.passing.lock().unwrap_or_else(PoisonError::into_inner).begin(from, relay);
         let id = begun.map_err(|refusal| self.refuse(refusal, to))?;
         let _active = ActiveRelay { relays: self, id };
-        let route = self.peers.upgrade().and_then(|peers| peers.route(to));
+        let (origin, _) = id;
+        let route = self
+            .peers
+            .upgrade()
+            .and_then(|peers| peers.trusted(peers.route(to)?, &rights, [origin, to]));
         let (link, is_relayed) = match route {
             Some(PeerRoute::Direct(link)) => (link, false),
             Some(PeerRoute::Through(link)) => (link, true),

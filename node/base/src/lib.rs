@@ -13,6 +13,7 @@ pub mod refresh;
 pub mod restores;
 pub mod rpc;
 pub mod running;
+mod senders;
 pub mod state;
 pub mod store_homes;
 pub mod updates;

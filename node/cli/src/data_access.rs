@@ -12,14 +12,15 @@ use tokio::time::sleep;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::read_limited;
-use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreInstance};
+use wattle_contracts::record::{App, ProviderKind, ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::Writers;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, DeclaredStore,
     KEY_VALUE_QUESTION, MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, PastState,
-    RESTORE_POINT_QUESTION, ReplicaSet, SQL_QUESTION,
+    RESTORE_POINT_QUESTION, RESTORE_STORE_QUESTION, ReplicaSet, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -57,6 +58,9 @@ pub(crate) struct StoreArgs {
     /// The time whose state is read from the store's history, instead of the store.
     #[arg(skip)]
     pub(crate) moment: Option<Moment>,
+    /// Whether the question changes the store, and so needs a replica on one of its `writers`.
+    #[arg(skip)]
+    pub(crate) is_write: bool,
 }
 
 impl StoreArgs {
@@ -97,7 +101,7 @@ impl StoreArgs {
         }
     }
 
-    /// The way to `home`, or else to the node that serves `store` now, for a series of questions.
+    /// The way to `home`, or else to the node that serves `store` now, for a series of questions that change it.
     pub(crate) async fn connect(
         &self,
         home: Option<NodeId>,
@@ -108,7 +112,9 @@ impl StoreArgs {
         let app = declared_app(&client, store).await?;
         let node = match home {
             Some(node) => node,
-            None => self.locate(&client, store, spec_of(app.as_ref(), store)?, &nodes).await?.0,
+            None => {
+                self.locate(&client, store, spec_of(app.as_ref(), store)?, &nodes, true).await?.0
+            }
         };
         Ok((Asker::new(&self.node, &nodes)?, node))
     }
@@ -247,9 +253,11 @@ impl StoreArgs {
         let spec = spec_of(app.as_ref(), store)?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let asker = Asker::new(&self.node, &nodes)?;
+        let is_write =
+            self.is_write || [RESTORE_STORE_QUESTION, RESTORE_POINT_QUESTION].contains(&question);
         let located = match home {
             Some(node) => Ok((node, String::new(), false)),
-            None => self.locate(&client, store, spec, &nodes).await,
+            None => self.locate(&client, store, spec, &nodes, is_write).await,
         };
         let (node, copy, place, is_replicated) = match located {
             Ok((node, place, is_replicated)) => (node, None, place, is_replicated),
@@ -346,6 +354,7 @@ impl StoreArgs {
         store: &ComponentId,
         spec: &ProviderSpec,
         nodes: &NodesReply,
+        is_write: bool,
     ) -> Result<(NodeId, String, bool)> {
         let instance = self.site.instance(store, &Target::Provider(spec), nodes);
         // A site whose home has left it may have no node.
@@ -353,7 +362,10 @@ impl StoreArgs {
         let site = found.map(|found| found.site.clone()).or_else(|| self.site.named());
         let wanted = StoreInstance { store: store.clone(), site: site.map(Into::into) };
         let is_listed = spec.is_elected() || spec.replication.is_some();
-        let elected = if is_listed { find_store(client, &wanted).await? } else { None };
+        let mut elected = if is_listed { find_store(client, &wanted).await? } else { None };
+        if let Some(set) = elected.as_mut().and_then(|one| one.replication.as_mut()) {
+            keep_trusted(set, &wanted, spec, nodes, is_write)?;
+        }
         self.choose_node(&wanted, spec, nodes, elected)
     }
 
@@ -417,6 +429,38 @@ impl StoreArgs {
         };
         Ok((node.id, place, replicas.is_some()))
     }
+}
+
+/// Drops the replicas of an each-side store that its `writers` rule out. Fails if a write has none left.
+fn keep_trusted(
+    set: &mut ReplicaSet,
+    instance: &StoreInstance,
+    spec: &ProviderSpec,
+    nodes: &NodesReply,
+    is_write: bool,
+) -> Result<()> {
+    let Some(labels) = spec
+        .writers
+        .as_ref()
+        .filter(|_| spec.replication_mode() == Some(ReplicationMode::EachSide))
+    else {
+        return Ok(());
+    };
+    let writers = Writers(Some(labels));
+    let reader = nodes.nodes.iter().find(|node| node.is_self && !is_write);
+    let is_trusted = |node: &NodeInfo| {
+        writers.include(&node.labels)
+            || reader.is_some_and(|own| writers.let_pass(&node.labels, &own.labels))
+    };
+
+    set.members
+        .retain(|one| nodes.nodes.iter().any(|node| node.id == one.node && is_trusted(node)));
+    if is_write && serving_replica(set, nodes).is_none() {
+        bail!(
+            "only nodes with {labels} may change {instance} (`writers`), and none with a replica can be reached; see: wattle store ls"
+        );
+    }
+    Ok(())
 }
 
 fn is_awaiting_backup(store: DeclaredStore) -> bool {

@@ -128,7 +128,8 @@ impl KvBucket {
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
     ) -> Result<Option<OfficeCopy>> {
         let query = KeyValueQuery { bucket: self.bucket.clone(), action };
-        self.store.ask(&self.provider, (KEY_VALUE_QUESTION, &query), on_line).await
+        let store = StoreArgs { is_write: query.action.is_write(), ..self.store.clone() };
+        store.ask(&self.provider, (KEY_VALUE_QUESTION, &query), on_line).await
     }
 }
 

@@ -44,6 +44,7 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_client::HttpClient;
+use wattle_node_providers::sql::ReaderTurns;
 use wattle_node_stores::followers::Followers;
 
 pub(crate) use self::call_executor::CallExecutor;
@@ -76,6 +77,7 @@ pub(crate) struct CallRouter {
     tracer: Tracer,
     logs: Arc<Logs>,
     outbox_writer: OutboxWriter,
+    reader_turns: ReaderTurns,
     chosen_replicas: replica_calls::ChosenReplicas,
     socket_quotas: sockets::SocketQuotas,
     websockets: WebSocketRegistry,
@@ -115,6 +117,7 @@ impl CallRouter {
             tracer,
             logs,
             outbox_writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
+            reader_turns: ReaderTurns::default(),
             chosen_replicas: Default::default(),
             socket_quotas: sockets::SocketQuotas::new(),
             websockets: WebSocketRegistry::default(),

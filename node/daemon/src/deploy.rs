@@ -28,6 +28,7 @@ mod update;
 mod upgrade_gate;
 mod versions;
 mod write;
+mod writers;
 
 use std::sync::Arc;
 

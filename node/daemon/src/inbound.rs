@@ -4,10 +4,11 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
+use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Relay, Source};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_mesh_core::authorization::ingress::is_websocket_command;
 use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::routing::relay::may_relay;
 use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
 use wattle_node_base::rpc::Protocol;
 use wattle_node_base::state::{NodeState, upgrade};
@@ -145,6 +146,9 @@ impl InboundDispatcher {
                 format!("the call has passed through {} nodes: it is in a loop", header.hops);
             return Err(CallError::new(ErrorKind::NotAllowed, message));
         }
+        if let Some(relay) = &header.relay {
+            self.check_relays(from, relay)?;
+        }
         // Everything but component calls is boxed, to keep each call's future small: it is moved several times.
         if header.route.source == Source::Messages {
             return Box::pin(self.serve_messages(from, &header, payload)).await;
@@ -153,7 +157,12 @@ impl InboundDispatcher {
             return Box::pin(self.serve_protocol(protocol, from, header, payload, body)).await;
         }
         if is_migration(&header.route) {
-            return Box::pin(self.router.serve_migration(&header.route.target, &payload)).await;
+            return Box::pin(self.router.serve_migration(
+                header.origin(from),
+                &header.route.target,
+                &payload,
+            ))
+            .await;
         }
         let authorized = self.authorizer.admit(from, &mut header).await?;
         if is_websocket_command(&header.route) {
@@ -194,6 +203,23 @@ impl InboundDispatcher {
         }
     }
 
+    /// Refuses a call that a third site has relayed, which may have changed its body.
+    fn check_relays(&self, from: NodeId, relay: &Relay) -> Result<(), CallError> {
+        let Some((origin, earlier)) = relay.path.split_first() else { return Ok(()) };
+        let rights = self.state.mesh_started()?.rights();
+        let mut relays = earlier.iter().copied().chain([from]);
+        let Some(third) = relays.find(|node| !may_relay(&rights, *node, [*origin, relay.to]))
+        else {
+            return Ok(());
+        };
+
+        let message = format!(
+            "node {} has relayed the call, and its site is not central (rule: site)",
+            third.short()
+        );
+        Err(CallError::new(ErrorKind::NotAllowed, message))
+    }
+
     /// Passes a call of another node's service to its counterpart here, which checks the caller.
     async fn serve_protocol(
         &self,
@@ -205,6 +231,10 @@ impl InboundDispatcher {
     ) -> Result<Reply, CallError> {
         let caller = header.origin(from);
         let route = Arc::clone(&header.route);
+        if let Some(senders) = protocol.senders() {
+            self.state.check_sender_here(senders, caller, &route.target)?;
+        }
+
         // Boxed, so that a frequent call does not pay for the size of the largest future.
         match protocol {
             Protocol::Bundles => Box::pin(self.bundles.serve(caller, payload, body)).await,

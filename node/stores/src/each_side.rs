@@ -7,6 +7,7 @@ mod plan;
 mod protocol;
 mod replica;
 mod task;
+mod writers;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::merge::Stage;
 use wattle_mesh_core::sites;
-use wattle_mesh_net::{BodyStream, Mesh, Reply};
+use wattle_mesh_net::{BodyStream, Mesh, Reply, WallClock};
 use wattle_node_base::lock;
 use wattle_node_base::pace::Pace;
 use wattle_node_base::refresh::StateRefresher;
@@ -32,6 +33,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::each_side::MergingStore;
 use wattle_node_providers::pauses::LocalData;
+use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::{
     KeyValueTables, KnownDamage, MergeSnapshot, MergeStep, ProviderFiles,
 };
@@ -48,6 +50,9 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The same, while a new store waits until the data of a deleted one is set aside, or until an import has ended.
 const BEHIND_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The age up to which a declaration counts as just made, in milliseconds.
+const RECENT_MILLIS: u64 = 60_000;
 
 /// Keeps this node's replicas, and merges them with their peers.
 pub struct EachSideHost {
@@ -90,6 +95,11 @@ impl EachSideHost {
     /// This node's part in `store`, if that is declared.
     pub fn replica(&self, store: &ComponentId) -> Option<Arc<LocalReplica>> {
         self.replicas().get(store).cloned()
+    }
+
+    /// The desired state with all records so far, which the plans follow a moment later.
+    pub fn fresh_desired_state(&self) -> Arc<DesiredState> {
+        self.refresher.fresh_desired_state()
     }
 
     /// This node's part in each declared store.
@@ -271,9 +281,11 @@ pub async fn run(
     host: Arc<EachSideHost>,
     admin: Arc<StoreAdmin>,
     damage: Arc<KnownDamage>,
+    audit: Arc<Audit>,
     mesh: Mesh,
     stop: CancellationToken,
 ) {
+    let started = WallClock::default().now();
     let (mut view, mut records) = (mesh.watch_view(), mesh.watch_records());
     let (mut pace, mut others) = (Pace::new(), BTreeSet::new());
     loop {
@@ -313,13 +325,22 @@ pub async fn run(
                     interval = BEHIND_INTERVAL;
                     continue;
                 }
+
+                let known = host.replica(id);
+                let is_recent = match &known {
+                    Some(replica) => replica.plan().is_new,
+                    None => desired.declaration(id).is_none_or(|it| {
+                        it.app.millis >= started.0
+                            && it.app.millis.abs_diff(WallClock::default().now().0) < RECENT_MILLIS
+                    }),
+                };
                 let plan = Plan::new(
                     &mesh,
                     &desired,
                     (&instance, spec.as_ref()),
                     damaged.contains_key(id),
+                    is_recent,
                 );
-                let known = host.replica(id);
                 if let Some(replica) = known {
                     replica.set_plan(plan);
                     continue;
@@ -339,7 +360,10 @@ pub async fn run(
                 match LocalReplica::open(&host, instance, spec, plan) {
                     Ok(replica) => {
                         host.set_replica(id, Some(replica.clone()));
-                        tasks.insert(id.clone(), tokio::spawn(task::run(replica, admin.clone())));
+                        tasks.insert(
+                            id.clone(),
+                            tokio::spawn(task::run(replica, admin.clone(), audit.clone())),
+                        );
                     }
                     Err(error) => {
                         tracing::debug!(store = %id, %error, "this build can't have a replica")

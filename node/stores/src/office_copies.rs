@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::iter;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
@@ -41,6 +42,11 @@ const KEPT_GENERATIONS: usize = 3;
 /// The start of the names of backups of replaced generations, and the number of those that are kept.
 const REPLACED: &str = "replaced-";
 const KEPT_REPLACED: usize = 4;
+
+/// The same for the backups that a hardened office makes, and the minimum time between two of them.
+const DAILY: &str = "daily-";
+const KEPT_DAILY: usize = 7;
+const DAILY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum size of an [`About`], in bytes.
 const MAX_ABOUT: u64 = 64 << 10;
@@ -260,6 +266,23 @@ impl Generation {
 
     /// Writes it to a file for `wattle store restore`, which outlasts the generation.
     pub fn save_as_backup(&self) -> Result<PathBuf> {
+        self.save(REPLACED, KEPT_REPLACED)
+    }
+
+    /// The same at most once a day by this node's clock, so that no number of bundles displaces the earlier backups.
+    pub fn save_daily(&self) -> Result<()> {
+        let last = names_in(&self.folder).filter(|name| name.starts_with(DAILY)).max();
+        let age = last.and_then(|name| {
+            fs::metadata(self.folder.join(name)).ok()?.modified().ok()?.elapsed().ok()
+        });
+        if age.is_none_or(|age| age >= DAILY_INTERVAL) {
+            self.save(DAILY, KEPT_DAILY)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a backup whose name begins with `prefix`, and deletes all but the `kept` newest of those.
+    fn save(&self, prefix: &str, kept: usize) -> Result<PathBuf> {
         self.verify()?;
         Reserve::of(&self.folder).check(self.records.size())?;
         let mut file = NamedTempFile::with_prefix_in(TEMPORARY, &self.folder)?;
@@ -271,11 +294,11 @@ impl Generation {
         let digest = Digest::of_parts(parts.map(write))?;
         file.write_all(format!("\n{digest}\n").as_bytes())?;
         file.as_file().sync_all()?;
-        let path = self.folder.join(format!("{REPLACED}{:08}.backup", self.number));
+        let path = self.folder.join(format!("{prefix}{:08}.backup", self.number));
         file.persist(&path)?;
         let saved: BTreeSet<String> =
-            names_in(&self.folder).filter(|name| name.starts_with(REPLACED)).collect();
-        for old in saved.iter().rev().skip(KEPT_REPLACED) {
+            names_in(&self.folder).filter(|name| name.starts_with(prefix)).collect();
+        for old in saved.iter().rev().skip(kept) {
             _ = fs::remove_file(self.folder.join(old));
         }
         Ok(path)

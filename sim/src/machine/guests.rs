@@ -13,6 +13,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
     CONTRACT, DELIVERY_FUNCTION, OutboxCall, OutboxCallError, OutboxWriter, PreparedCall,
 };
+use wattle_mesh_core::stores::Writers;
 use wattle_mesh_core::timers::Firing;
 
 use super::calls::Calling;
@@ -59,7 +60,14 @@ impl Machine {
             (Some(kind), Input::Store(call)) => {
                 let time = (cx.now, cx.now.plus(header.time_left));
                 let schema = self.schema_for(target, &call.request);
-                let step = self.stores.accept(serve, (target, &kind), (call, schema), time, code);
+                let allowed =
+                    Writers::of(&self.desired, target).check(self.node.labels(call.origin));
+                let refusal = allowed
+                    .err()
+                    .and_then(|denial| self.stores.refuse_write(target, call, &denial));
+                let step = refusal.unwrap_or_else(|| {
+                    self.stores.accept(serve, (target, &kind), (call, schema), time, code)
+                });
                 self.perform_store_step(serve, step, cx);
                 return true;
             }

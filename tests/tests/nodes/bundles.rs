@@ -13,6 +13,7 @@ mod one_site;
 mod port_calls;
 mod restores;
 mod retail;
+mod sealed;
 mod secrets;
 mod stores;
 mod trips;

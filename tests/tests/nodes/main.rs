@@ -136,3 +136,4 @@ mod ui;
 mod updates;
 mod upgrade;
 mod websockets;
+mod writers;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallRoute, Encoding, Source};
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{AccessRequest, Declaration, Denial, Rule};
 use wattle_contracts::websocket;
 
@@ -123,6 +123,24 @@ pub fn is_websocket_command(route: &CallRoute) -> bool {
     route.encoding == Encoding::Message
         && route.contract == *websocket::CONNECTIONS
         && matches!(&route.source, Source::Component(caller) if *caller == route.target)
+}
+
+/// Checks that a node with the labels `origin` may command the WebSockets that this one holds for the app of `caller`. In a
+/// hardened mesh, a shared component reaches those of another site's handlers only from a central site.
+pub fn check_websocket_site(
+    desired: &DesiredState,
+    caller: &ComponentId,
+    origin: &Labels,
+) -> Result<(), Denial> {
+    check_site(desired, caller, origin)?;
+    if desired.hardening().is_none_or(|it| it.central.contains(&CellName::of(origin))) {
+        return Ok(());
+    }
+
+    let components = desired.app(&caller.app).into_iter().flat_map(|app| &app.components);
+    components.filter(|(_, spec)| spec.handles_websockets()).try_for_each(|(name, _)| {
+        check_site(desired, &ComponentId::new(caller.app.clone(), name.clone()), origin)
+    })
 }
 
 /// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is

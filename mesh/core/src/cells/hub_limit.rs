@@ -43,7 +43,8 @@ impl KnownCells<'_> {
             (name, &spec.on, App { components: [(name.clone(), spec.clone())].into(), ..empty() })
         });
         let providers = app.providers.iter().map(|(name, spec)| {
-            (name, &spec.on, App { providers: [(name.clone(), spec.clone())].into(), ..empty() })
+            let on = spec.writers.as_ref().filter(|_| spec.on.is_empty()).unwrap_or(&spec.on);
+            (name, on, App { providers: [(name.clone(), spec.clone())].into(), ..empty() })
         });
         let (mut leaves, mut hubs) = (self.leaves.clone(), self.hubs);
         let names_cells = |on: &LabelSelector| on.iter().any(|(key, _)| key == CellName::LABEL);

@@ -162,6 +162,9 @@ impl Workloads {
         let is_everywhere = replication.replicas == Replication::ALL && spec.on.is_empty();
         if spec.per.is_some() || !is_everywhere {
             self.add_part(spec.per.as_deref(), &spec.on);
+        } else if let Some(writers) = &spec.writers {
+            // No other site may pass their changes on.
+            self.add_part(None, writers);
         }
         replication.tiebreaker.iter().for_each(|on| self.add_part(None, on));
         spec.node.into_iter().for_each(|founder| self.add_home(founder, CellWork::Home));

@@ -61,6 +61,32 @@ impl Catalog {
         Self::new(self.writer, self.names().copied().collect(), damaged)
     }
 
+    /// The time up to which it has an account of the store, for the [`Seal`](super::Seal) of the next segment of the run `id`.
+    pub fn sealed_until(&self, id: RunId, now: u64) -> u64 {
+        // A lost segment of that run may be fetched again.
+        let names = self.runs.values().flat_map(|run| {
+            let unreachable = run.unreachable.iter().filter(move |_| run.id != id);
+            run.base.iter().chain(&run.changes).chain(unreachable)
+        });
+        let reached = names
+            .filter(|name| name.is_whole)
+            .map(|name| name.seal.reached.max(name.end.min(name.received)));
+        reached.filter(|time| *time <= now).max().unwrap_or(0)
+    }
+
+    /// The catalog without the segments that were backdated to `time` or before it, after that time was known.
+    #[must_use]
+    pub fn first_account(&self, time: u64) -> Self {
+        let mut runs = self.runs.clone();
+        runs.retain(|_, run| !run.base.iter().any(|name| name.seal.excludes(time)));
+        for run in runs.values_mut() {
+            if let Some(first) = run.changes.iter().position(|name| name.seal.excludes(time)) {
+                run.changes.truncate(first);
+            }
+        }
+        Self { writer: self.writer, runs }
+    }
+
     /// The runs that have a restorable state, oldest first.
     pub fn whole_runs(&self) -> impl DoubleEndedIterator<Item = &Run> {
         self.runs.values().filter(|run| run.period().is_some())
@@ -99,7 +125,7 @@ impl Catalog {
         if name.piece.is_some() {
             run.base.push(name);
         } else {
-            run.changes.pop_if(|last| last.start == name.start);
+            run.changes.pop_if(|last| name.replaces(last));
             run.changes.push(name);
         }
     }
@@ -111,8 +137,10 @@ impl Catalog {
 
     /// The restorable periods, in order and without overlap. A snapshot stands for the time until the next one.
     pub fn periods(&self) -> Vec<Period> {
-        let mut all: Vec<_> =
-            self.whole_runs().filter_map(|run| Some((run.period()?, run.is_snapshot()))).collect();
+        let mut all: Vec<_> = self
+            .whole_runs()
+            .filter_map(|run| Some((run.sealed_period()?, run.is_snapshot())))
+            .collect();
         all.sort_unstable();
         all.dedup_by(|(next, is_snapshot), (joined, _)| {
             let is_adjacent = *is_snapshot || next.from_ms <= joined.to_ms;
@@ -196,7 +224,7 @@ impl Run {
         let mut others = Vec::new();
         for name in names.iter().filter(|name| name.piece.is_none()) {
             if run.is_continued_by(name) && !damaged.contains(name) {
-                run.leftovers.extend(run.changes.pop_if(|last| last.start == name.start));
+                run.leftovers.extend(run.changes.pop_if(|last| name.replaces(last)));
                 run.changes.push(*name);
             } else {
                 others.push(*name);
@@ -256,6 +284,13 @@ impl Run {
         // Otherwise the base has a later time only if the store's clock was ahead then.
         let mut ends = self.base.last().into_iter().chain(&self.changes).map(|name| name.end);
         Some(Period { from_ms: ends.find(|end| *end <= to_ms)?, to_ms })
+    }
+
+    /// Its period, with the times that it had reached before a backdated segment.
+    fn sealed_period(&self) -> Option<Period> {
+        let period = self.period()?;
+        let floors = self.changes.iter().map(|name| name.seal.floor);
+        Some(Period { to_ms: floors.fold(period.to_ms, u64::max), ..period })
     }
 
     /// The last segment, if it should take the next changes too. That keeps the number of objects low.

@@ -30,6 +30,11 @@ impl Faults {
         self.unfit.retain(|name| !is_cleared(name));
     }
 
+    /// The segments that can't be read.
+    pub fn damaged(&self) -> &BTreeSet<SegmentName> {
+        &self.damaged
+    }
+
     /// All unusable segments.
     pub fn names(&self) -> BTreeSet<SegmentName> {
         &self.damaged | &self.unfit

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Content, Segment};
+use super::{Content, Seal, Segment};
 
 /// The first word of a name: the version of the format.
 const FORMAT: &str = "v1";
@@ -43,6 +43,9 @@ pub struct SegmentName {
     pub is_whole: bool,
     /// Whether its run is a snapshot.
     pub is_snapshot: bool,
+    /// Its place among the accounts of each time, in a hardened mesh.
+    #[serde(default)]
+    pub seal: Seal,
 }
 
 impl SegmentName {
@@ -68,6 +71,7 @@ impl SegmentName {
             has_base: to.piece.is_none(),
             is_whole: to.is_whole(),
             is_snapshot: to.is_snapshot,
+            seal: Seal::default(),
         })
     }
 
@@ -87,13 +91,25 @@ impl SegmentName {
             has_base: next()? == 1,
             is_whole: next()? == 1,
             is_snapshot: next()? == 1,
+            seal: Seal { floor: next().unwrap_or(0), reached: next().unwrap_or(0) },
         };
         (name.to_string() == text).then_some(name)
     }
 
+    /// Whether it takes the place of the `last` segment of its run. A backdated one leaves the confirmation that it contradicts.
+    pub fn replaces(&self, last: &Self) -> bool {
+        self.start == last.start && self.seal.may_join(last.seal)
+    }
+
     /// The time from which its age counts. A time after `now` is that of a wrong clock, and would keep it for years.
     pub(super) fn dated(&self, now: u64) -> u64 {
-        [self.received, self.span.1].into_iter().filter(|time| *time <= now).max().unwrap_or(now)
+        let sealed = (self.seal.reached > 0).then_some(self.seal.reached);
+        [self.received, self.span.1]
+            .into_iter()
+            .chain(sealed)
+            .filter(|time| *time <= now)
+            .max()
+            .unwrap_or(now)
     }
 }
 
@@ -114,7 +130,9 @@ impl fmt::Display for SegmentName {
             self.is_whole.into(),
             self.is_snapshot.into(),
         ];
+        let seal = (self.seal != Seal::default()).then_some([self.seal.floor, self.seal.reached]);
+
         f.write_str(FORMAT)?;
-        fields.iter().try_for_each(|field| write!(f, "-{field}"))
+        fields.iter().chain(seal.iter().flatten()).try_for_each(|field| write!(f, "-{field}"))
     }
 }

@@ -57,12 +57,18 @@ pub struct SourceSearch {
     me: NodeId,
     urgency: Urgency,
     reports: Vec<SourceReport>,
+    recorded_epoch: Option<u64>,
 }
 
 impl SourceSearch {
     /// The round of the node `me`.
     pub fn new(me: NodeId, urgency: Urgency) -> Self {
-        Self { me, urgency, reports: Vec::new() }
+        Self { me, urgency, reports: Vec::new(), recorded_epoch: None }
+    }
+
+    /// Lets a leader with the `epoch` that the records name supply a base, whatever epoch an earlier source has claimed.
+    pub fn trust_epoch(&mut self, epoch: u64) {
+        self.recorded_epoch = Some(epoch);
     }
 
     /// Notes a report, and returns whether the follower, whose newest whole state is `own`, can wait for that source.
@@ -94,7 +100,13 @@ impl SourceSearch {
             .filter(|it| it.role.is_follower() && it.head.map(Point::rank) > own.map(Point::rank));
         // A leader that was taken over may not know it yet.
         let epoch = |point: Option<Point>| point.map(|point| point.stamp.epoch);
-        let leader = leader.filter(|leader| epoch(leader.head) >= epoch(own));
+        let is_recorded =
+            |head| self.recorded_epoch.is_some() && epoch(head) == self.recorded_epoch;
+        let leader =
+            leader.filter(|leader| epoch(leader.head) >= epoch(own) || is_recorded(leader.head));
+        // A neighbour may still have the claimed epoch, and would pass it back.
+        let limit = leader.filter(|leader| is_recorded(leader.head)).and(self.recorded_epoch);
+        let neighbours = neighbours.filter(|it| limit.is_none() || epoch(it.head) <= limit);
         neighbours.max_by_key(|it| it.head.map(Point::rank)).or(leader).copied()
     }
 }

@@ -45,12 +45,23 @@ impl Archive {
         end
     }
 
+    /// Adds a segment as the keeper of a hardened mesh does at `now`.
+    fn put_sealed(&mut self, run: RunId, segment: Segment, now: u64) -> Progress {
+        let seal = Seal::new(&segment, self.catalog().sealed_until(run, now), now).unwrap();
+        let name = SegmentName { seal, ..SegmentName::new(run, &segment, now).unwrap() };
+        assert_eq!(SegmentName::parse(&name.to_string()), Some(name));
+
+        let end = segment.end().unwrap();
+        self.0.insert(name, segment);
+        end
+    }
+
     fn catalog(&self) -> Catalog {
         Catalog::new(1, self.0.keys().copied().collect(), &BTreeSet::new())
     }
 
     fn at(&self, time: u64) -> Result<u64, Unrestorable> {
-        let mut search = MomentSearch::new(&self.catalog(), time)?;
+        let mut search = MomentSearch::new(&self.catalog().first_account(time), time)?;
         search.segments().iter().for_each(|name| search.visit(&self.0[name]));
         search.finish().map(|(_, index)| index)
     }
@@ -92,6 +103,30 @@ proptest! {
         }
         let start = archive.catalog().periods()[0].from_ms;
         prop_assert!(end - start <= keep + keep / 8 + 9 * size as u64);
+    }
+
+    #[test]
+    fn no_later_segment_changes_or_expires_a_sealed_time(
+        forged in prop::collection::vec((0..4u8, 0..300u64, 0..300u64), 1..12),
+    ) {
+        let mut archive = Archive::default().with(&[100, 110, 120], 1);
+        let mut run = archive.catalog().current().unwrap().id;
+        let idle = Progress { last: point(2, 120), ..Progress::default() };
+        let mut place = archive.put_sealed(run, Segment::of_changes(idle, Vec::new(), 150), 150);
+        let states = |archive: &Archive| Vec::from_iter((100..150).map(|time| archive.at(time)));
+        let before = states(&archive);
+
+        for (index, (kind, time, until)) in (10..).zip(forged) {
+            let mut segment = Segment::of_changes(place.clone(), vec![change(index, time)], until);
+            if kind < 2 || place.is_snapshot {
+                run = archive.catalog().next_run();
+                segment = base(point(index, time), point(index, time));
+                segment.from.is_snapshot = kind == 0;
+            }
+            place = archive.put_sealed(run, segment, 200);
+            while archive.clean(200, 101) {}
+            prop_assert_eq!(&states(&archive), &before);
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! Each replica links to at most [`UPSTREAMS`] others that rank above it: in its own cell if there are any, and otherwise in
 //! hubs. So the links connect all replicas that reach each other, and few of them leave a cell.
 //!
+//! In a store with [`Writers`], those rank first, and only they are above the replicas of other cells.
+//!
 //! A replica that can't write passes nothing on. Those below it then take a *detour*, and link to those above it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,7 @@ use wattle_contracts::id::{CellName, ComponentId, LabelSelector, Labels, NodeId}
 use wattle_contracts::record::Replication;
 
 use crate::placement::{Candidate, place_replicas};
+use crate::stores::Writers;
 
 /// Maximum number of replicas that one chooses for its links. With two, one that fails cuts off no other.
 const UPSTREAMS: usize = 2;
@@ -55,6 +58,8 @@ pub struct Layout {
     pub links: BTreeSet<NodeId>,
     /// For each of its links, the further ones that it needs while that replica passes nothing on.
     pub detours: BTreeMap<NodeId, Vec<NodeId>>,
+    /// The eligible nodes whose data it must not merge.
+    pub barred: BTreeSet<NodeId>,
 }
 
 impl Layout {
@@ -62,6 +67,7 @@ impl Layout {
     pub fn new(
         store: &ComponentId,
         replication: &Replication,
+        writers: Writers<'_>,
         me: NodeId,
         eligible: &[Eligible<'_>],
     ) -> Self {
@@ -79,9 +85,15 @@ impl Layout {
         let ranked = ranked.iter().filter_map(|node| by_id.get(node).copied());
         let mut members: Vec<_> =
             ranked.filter(|one| one.node == me || (one.is_alive && one.serves)).collect();
-        members.sort_by_key(|one| (!one.serves, one.is_leaf));
+        members.sort_by_key(|one| (!one.serves, !writers.include(one.labels), one.is_leaf));
+
+        let own = by_id.get(&me);
+        let is_barred =
+            |one: &&Eligible<'_>| own.is_some_and(|own| !writers.let_pass(one.labels, own.labels));
+        let founders = chosen.iter().filter(|one| writers.include(one.labels));
 
         let holders = eligible.iter().filter(|one| one.serves || one.node == me);
+        let holders = holders.filter(|one| !is_barred(one));
         let has_hub = holders.clone().any(|one| !one.is_leaf);
         let counted = holders.filter(|one| !has_hub || !one.is_leaf);
         let alive = counted.clone().filter(|one| one.is_alive).count();
@@ -90,17 +102,21 @@ impl Layout {
             is_chosen,
             chosen: chosen.iter().map(|one| one.node).collect(),
             is_surplus: !is_chosen && chosen.iter().all(|one| one.is_alive && one.serves),
-            is_first: chosen.iter().min_by_key(|one| one.is_leaf).is_some_and(|one| one.node == me),
+            is_first: founders.min_by_key(|one| one.is_leaf).is_some_and(|one| one.node == me),
             has_holder: eligible.iter().any(|one| one.serves && one.node != me),
             is_only: eligible.iter().all(|one| one.node == me),
             is_cut_off: alive * 2 <= counted.count(),
+            barred: eligible.iter().filter(is_barred).map(|one| one.node).collect(),
             ..Self::default()
         };
-        let (mut cells, mut hubs) = (BTreeMap::<_, Vec<NodeId>>::new(), Vec::new());
+
+        let mut cells = BTreeMap::<_, Vec<&Eligible<'_>>>::new();
+        let mut hubs = Vec::new();
         let mut graph = Graph::default();
         for member in &members {
             let cell = cells.entry(member.cell).or_default();
-            let mut upstream: Vec<NodeId> = cell.iter().take(UPSTREAMS).copied().collect();
+            let sources = cell.iter().filter(|one| writers.let_pass(one.labels, member.labels));
+            let mut upstream: Vec<NodeId> = sources.take(UPSTREAMS).map(|one| one.node).collect();
             if upstream.is_empty() {
                 // Leaves spread over all replicas in hubs.
                 let [.., turn] = *member.node.as_bytes();
@@ -112,15 +128,17 @@ impl Layout {
             if member.node == me {
                 if upstream.is_empty() && !member.serves {
                     let others = members.iter().map(|one| one.node).filter(|node| *node != me);
-                    upstream.extend(others.take(UPSTREAMS));
+                    upstream.extend(
+                        others.filter(|node| !layout.barred.contains(node)).take(UPSTREAMS),
+                    );
                 }
                 layout.links.extend(&upstream);
                 layout.upstream = upstream;
             } else if upstream.contains(&me) {
                 layout.links.insert(member.node);
             }
-            cell.push(member.node);
-            if !member.is_leaf {
+            cell.push(*member);
+            if !member.is_leaf && writers.include(member.labels) {
                 hubs.push(member.node);
             }
         }
@@ -134,18 +152,19 @@ impl Layout {
     pub fn with_port_call(
         store: &ComponentId,
         replication: &Replication,
+        writers: Writers<'_>,
         me: NodeId,
         near: &[Eligible<'_>],
         far: &[Eligible<'_>],
     ) -> Self {
-        let own = Self::new(store, replication, me, near);
+        let own = Self::new(store, replication, writers, me, near);
         if far.is_empty() {
             return own;
         }
 
-        let Self { upstream, links, detours, .. } =
-            Self::new(store, replication, me, &[near, far].concat());
-        Self { upstream, links, detours, ..own }
+        let Self { upstream, links, detours, barred, .. } =
+            Self::new(store, replication, writers, me, &[near, far].concat());
+        Self { upstream, links, detours, barred, ..own }
     }
 }
 
@@ -179,6 +198,7 @@ impl Graph {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
     use wattle_contracts::id::Digest;
     use wattle_contracts::record::ReplicationMode;
 
@@ -188,7 +208,7 @@ mod tests {
         let mode = ReplicationMode::EachSide;
         let replication =
             Replication { replicas, mode, spread: None, tiebreaker: None, is_implied: false };
-        Layout::new(&"shop/prices".parse().unwrap(), &replication, me, nodes)
+        Layout::new(&"shop/prices".parse().unwrap(), &replication, Writers::default(), me, nodes)
     }
 
     /// Three nodes that serve in each of `cells`, of which the first two are hubs.
@@ -247,6 +267,78 @@ mod tests {
         assert!(!chosen(&nodes, spare) && !layout(2, nodes[spare].node, &nodes).is_surplus);
         nodes[(spare + 1) % 3].serves = false;
         assert!(chosen(&nodes, spare));
+    }
+
+    proptest! {
+        #[test]
+        fn a_writer_reaches_every_replica_and_any_other_node_only_the_readers_of_its_site(
+            roles in prop::collection::vec(any::<bool>(), 9),
+            alive in prop::collection::vec(prop::bool::weighted(0.8), 18),
+        ) {
+            check_reach(&roles, &alive);
+        }
+    }
+
+    /// Follows the merges from each live node. The first three cells are hubs, in which `roles` marks the writers.
+    fn check_reach(roles: &[bool], alive: &[bool]) {
+        let cells = cells(6);
+        let is_writer = |at: usize| roles.get(at) == Some(&true);
+        let labels_of = |at: usize| {
+            Labels::from([
+                ("cell".into(), cells[at / 3].to_string()),
+                ("writes".into(), is_writer(at).to_string()),
+            ])
+        };
+        let labels: Vec<_> = (0..alive.len()).map(labels_of).collect();
+        let mut all = mesh(&cells, &labels[0]);
+        for (at, one) in all.iter_mut().enumerate() {
+            *one = Eligible {
+                labels: &labels[at],
+                is_leaf: at >= roles.len(),
+                is_alive: alive[at],
+                ..*one
+            };
+        }
+
+        let selector = LabelSelector::from([("writes".to_owned(), "true".to_owned())]);
+        let replication = Replication { replicas: Replication::ALL, ..Replication::IMPLIED };
+        let seen_by = |me: &Eligible<'_>| {
+            let is_known = |one: &&Eligible<'_>| !me.is_leaf || !one.is_leaf || one.cell == me.cell;
+            let known: Vec<_> = all.iter().filter(is_known).copied().collect();
+            Layout::new(
+                &"shop/prices".parse().unwrap(),
+                &replication,
+                Writers(Some(&selector)),
+                me.node,
+                &known,
+            )
+        };
+        let layouts: Vec<_> = all.iter().map(seen_by).collect();
+
+        let live: BTreeSet<usize> = (0..all.len()).filter(|at| alive[*at]).collect();
+        for &origin in &live {
+            let mut reached = BTreeSet::new();
+            let mut next = vec![origin];
+            while let Some(from) = next.pop() {
+                // A node that is no writer greets every node that knows it, and not only its links.
+                let greets = |to: usize| {
+                    layouts[from].links.contains(&all[to].node)
+                        || (!is_writer(origin) && !(all[to].is_leaf && all[from].is_leaf))
+                };
+                if reached.insert(from) {
+                    next.extend(live.iter().filter(|to| {
+                        greets(**to) && !layouts[**to].barred.contains(&all[from].node)
+                    }));
+                }
+            }
+
+            if is_writer(origin) {
+                assert_eq!(reached, live);
+            } else {
+                assert!(!layouts[origin].is_first);
+                assert!(reached.iter().all(|at| at / 3 == origin / 3 && !is_writer(*at)));
+            }
+        }
     }
 
     #[test]

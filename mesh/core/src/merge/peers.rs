@@ -52,6 +52,8 @@ pub struct Peers {
     own: Summary,
     is_stalled: bool,
     peers: BTreeMap<NodeId, Peer>,
+    /// The [`Layout::barred`] nodes. They are greeted, but nothing is pulled from them.
+    barred: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +87,17 @@ impl Peers {
         layout.links.iter().chain(detours).copied().collect()
     }
 
+    /// Sets the nodes from which it must not pull. Those for which that changes are greeted again.
+    pub fn bar(&mut self, barred: &BTreeSet<NodeId>) {
+        for (node, peer) in &mut self.peers {
+            if barred.contains(node) != self.barred.contains(node) {
+                peer.summary = None;
+                peer.is_told = false;
+            }
+        }
+        self.barred.clone_from(barred);
+    }
+
     /// Records that this replica could not store the writes of another one.
     pub fn write_failed(&mut self) {
         self.is_stalled = true;
@@ -109,6 +122,11 @@ impl Peers {
 
     /// Records the summary of `node`.
     pub fn heard(&mut self, node: NodeId, mut summary: Summary) {
+        if self.barred.contains(&node) {
+            // Like a replica that is not settled, it has nothing to offer.
+            summary.checksum = None;
+        }
+
         let guests = self.peers.values().filter(|peer| !peer.is_linked).count();
         if guests < MAX_GUESTS || self.peers.contains_key(&node) {
             let peer = self.peers.entry(node).or_default();

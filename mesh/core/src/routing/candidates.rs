@@ -9,7 +9,7 @@
 //! 3. **Alive**: a node that has just fallen silent may be back in a moment; until then, others are
 //!    called.
 
-use wattle_contracts::id::{ComponentId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::{Declaration, LinkOptions, ProviderSpec};
 
 use super::RouteCandidate;
@@ -55,6 +55,8 @@ pub struct CallTarget<'a> {
     pub provider: Option<&'a ProviderSpec>,
     /// The site whose instance is called.
     pub site: OwnSite<'a>,
+    /// In a hardened mesh, the `on` of a component in each known version. No other node is believed to run it.
+    pub hosts: Option<[&'a LabelSelector; 3]>,
 }
 
 /// Nodes that serve the target can be reached, and none carries the labels that the link requires.
@@ -116,7 +118,13 @@ impl CallTarget<'_> {
     pub fn is_served_by(&self, node: &impl KnownNode) -> bool {
         match self.provider {
             Some(spec) => provides(spec, node.id(), node.labels()),
-            None => node.serves(self.id).is_some() && carries(node.labels(), &self.site),
+            None => {
+                node.serves(self.id).is_some()
+                    && carries(node.labels(), &self.site)
+                    && self
+                        .hosts
+                        .is_none_or(|all| all.into_iter().any(|on| carries(node.labels(), on)))
+            }
         }
     }
 

@@ -12,6 +12,8 @@ use wattle_contracts::call::{CallError, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 
+use crate::rights::Rights;
+
 /// Maximum number of calls that a node relays at once.
 pub const MAX_RELAYED_CALLS: usize = 4096;
 
@@ -66,6 +68,18 @@ pub fn check_next(relay: &Relay, peer: NodeId, is_relayed: bool) -> Result<(), R
         return Err(RelayRefusal::NoWay);
     }
     if relay.path.contains(&peer) { Err(RelayRefusal::GoesRound) } else { Ok(()) }
+}
+
+/// Whether `relay` may carry a call between the nodes `ends`. It can read the call and forge the response, so in a hardened
+/// mesh it must be central, or at the site of one end.
+pub fn may_relay(rights: &Rights, relay: NodeId, ends: [NodeId; 2]) -> bool {
+    if !rights.is_hardened() || rights.is_central(relay) {
+        return true;
+    }
+
+    // Either of the two may be on its way to another site.
+    let is_with = |node, other| rights.site_of(other).is_some_and(|site| rights.is_at(node, &site));
+    ends.into_iter().any(|end| is_with(relay, end) || is_with(end, relay))
 }
 
 /// The calls that a node is relaying.

@@ -58,7 +58,13 @@ pub(super) async fn serve(job: Job) {
     let time_left = header.time_left;
     let relays = header.relay.as_deref().is_some_and(|relay| relay.to != link.config.relays.node());
     let work: Pin<Box<dyn Future<Output = Result<Reply, CallError>> + Send + '_>> = if relays {
-        Box::pin(link.config.relays.pass_on(link.peer, header, payload, body))
+        Box::pin(link.config.relays.pass_on(
+            link.config.registry.rights(),
+            link.peer,
+            header,
+            payload,
+            body,
+        ))
     } else {
         link.config.service.call(link.peer, header, payload, body)
     };

@@ -75,6 +75,13 @@ pub enum KeyValueAction {
     Ls(String),
 }
 
+impl KeyValueAction {
+    /// Whether it changes the store.
+    pub fn is_write(&self) -> bool {
+        !matches!(self, Self::Get(_) | Self::Ls(_))
+    }
+}
+
 /// One request of the restore of a store.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_mesh_core::authorization::senders::StoreSenders;
 
 /// The namespace of every protocol's contract.
 const NAMESPACE: &str = "wattle";
@@ -65,6 +66,23 @@ impl Protocol {
         .find(|protocol| contract.interface() == Some(protocol.interface()))
         .filter(|_| contract.version().is_none());
         named.or((*source == Source::Operator).then_some(Self::Questions))
+    }
+
+    /// The nodes that may call it about the store in the route; `None` if its service has a rule for each request.
+    pub fn senders(self) -> Option<StoreSenders> {
+        match self {
+            Self::Transfers => Some(StoreSenders::Members),
+            Self::RestorePoints | Self::StartChecks => Some(StoreSenders::Holders),
+            // Each node has its own parcels.
+            Self::Parcels => Some(StoreSenders::Named),
+            Self::Bundles
+            | Self::EachSide
+            | Self::Followers
+            | Self::Questions
+            | Self::Replicas
+            | Self::Secrets
+            | Self::Stores => None,
+        }
     }
 
     /// The route of a call about `subject`. Released nodes read it, so it never changes.

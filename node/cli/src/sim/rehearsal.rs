@@ -138,7 +138,9 @@ impl Rehearsal<'_> {
         }
         // Stores stay where they are.
         for (name, provider) in &mut next.providers {
-            if let Some(before) = before.providers.get(name) {
+            if let Some(before) = before.providers.get(name)
+                && provider.writers.as_ref().is_none_or(|writers| writers.includes(&before.on))
+            {
                 provider.on = before.on.clone();
             }
             if let Some(migrations) = &mut provider.migrations {

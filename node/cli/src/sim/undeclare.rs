@@ -108,7 +108,11 @@ fn provider_on(
 /// The labels that a provider requires, if any node has them.
 fn kept_if_carried(spec: &ProviderSpec, around: &Around<'_>) -> LabelSelector {
     let carries = |of: &Labels| spec.on.matches(of);
-    if around.nodes.values().any(carries) { spec.on.clone() } else { LabelSelector::new() }
+    if spec.writers.is_some() || around.nodes.values().any(carries) {
+        spec.on.clone()
+    } else {
+        LabelSelector::new()
+    }
 }
 
 /// The app's links in effect: overrides take precedence over its own links.

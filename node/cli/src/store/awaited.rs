@@ -36,7 +36,12 @@ impl AwaitedStore {
 
         let order = fetch_machines(&client, site).await?.rebuild;
         let ordered = order.context("the node lacks the order of the site's rebuild")?.at;
-        let at = StoreArgs { site: SiteArgs::of(site), node: node.clone(), moment: None };
+        let at = StoreArgs {
+            site: SiteArgs::of(site),
+            node: node.clone(),
+            moment: None,
+            is_write: false,
+        };
         let awaited =
             |one: DeclaredStore| Self { store: one.instance.store, ordered, at: at.clone() };
         Ok(stores.into_iter().map(awaited).collect())

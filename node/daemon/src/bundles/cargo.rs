@@ -95,6 +95,11 @@ pub(crate) trait Cargo: Send + Sync {
     /// delivered because of this.
     fn pack<'a>(&'a self, turn: &'a Turn, name: &'a str) -> Work<'a, Frames>;
 
+    /// Checks that the bundle's `signer`, who could have forged any section, may send this one. Runs on the node with the stick.
+    fn check_signer<'a>(&'a self, _: &'a Turn, _: &'a Section, _signer: NodeId) -> Work<'a, ()> {
+        Box::pin(future::ok(()))
+    }
+
     /// The node that takes `section`; `None` for the node with the stick, on which this runs.
     fn destination<'a>(&'a self, _: &'a Turn, _section: &'a Section) -> Work<'a, Option<NodeId>> {
         Box::pin(future::ok(None))

@@ -21,7 +21,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::merge::{Admission, Difference, Stage, Vector};
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_core::stores::Refusal;
+use wattle_mesh_core::stores::{Refusal, Writers};
 use wattle_mesh_net::NodeView;
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
@@ -87,12 +87,21 @@ fn positions<'a>(all: &'a [Holding], store: &'a str) -> impl Iterator<Item = (No
 
 /// The peer's position in the store, once its replicas have merged. Nodes that are away may never return, so they count
 /// only if there is no other.
-fn position_of_peer(known: &Known, replica: &LocalReplica) -> Result<Position> {
+fn position_of_peer(
+    known: &Known,
+    replica: &LocalReplica,
+    is_writer: impl Fn(NodeId) -> bool,
+) -> Result<Position> {
     let store = replica.instance.store.to_string();
     let mut all: Vec<_> = positions(&known.theirs, &store).collect();
     if all.iter().any(|(node, _)| !known.away.contains(node)) {
         all.retain(|(node, _)| !known.away.contains(node));
     }
+    // A writer gets nothing from its other neighbours.
+    if all.iter().any(|(node, _)| is_writer(*node)) {
+        all.retain(|(node, _)| is_writer(*node));
+    }
+
     let mut joined = Position::default();
     for (node, Position { vector, receiving, missing }) in all {
         if let Some(Err(error)) = vector.as_ref().map(|seen| replica.check_receiver(node, seen)) {
@@ -152,6 +161,35 @@ impl EachSideCargo {
         })
     }
 
+    fn is_writer(&self, replica: &LocalReplica, node: NodeId) -> bool {
+        self.state.check_writer(&self.state.published(), &replica.instance.store, node).is_ok()
+    }
+
+    /// The warning about changes of the store that its `writers` keep from crossing, if there are any.
+    fn unmerged_warning(&self, turn: &Turn, replica: &LocalReplica) -> Option<String> {
+        let name = replica.instance.store.to_string();
+        let ours: Vec<_> = positions(&turn.known.ours, &name).collect();
+        let theirs: Vec<_> = positions(&turn.known.theirs, &name).collect();
+        let has_writer =
+            |all: &[(NodeId, Position)]| all.iter().any(|(node, _)| self.is_writer(replica, *node));
+        if theirs.is_empty() || has_writer(&theirs) {
+            return None;
+        }
+
+        let peer = turn.route.peer();
+        if !has_writer(&ours) {
+            return Some(format!(
+                "`{name}` does not travel: neither {peer} nor this site has a replica on one of its `writers`"
+            ));
+        }
+
+        let mut merged = Vector::default();
+        ours.iter().filter_map(|(_, it)| it.vector.as_ref()).for_each(|seen| merged.join(seen));
+        let count =
+            theirs.iter().filter_map(|(_, it)| Some(merged.lacks(it.vector.as_ref()?))).max()?;
+        (count > 0).then(|| format!("{peer} has writes to `{name}` that its `writers` lack ({count}); see the manual: reference/writers"))
+    }
+
     /// The live nodes of this end, in the order of their ids.
     fn live_nodes(&self, route: &Route, is_wanted: impl Fn(&NodeView) -> bool) -> Vec<NodeId> {
         let view = self.state.view().unwrap_or_default();
@@ -207,7 +245,9 @@ impl Cargo for EachSideCargo {
                 let name = replica.instance.store.to_string();
                 let ours: Vec<_> = positions(&turn.known.ours, &name).collect();
                 // Always the same node, since only that one can continue a difference.
-                let ready = ours.iter().filter(|(_, position)| position.vector.is_some());
+                let ready = ours.iter().filter(|(node, position)| {
+                    position.vector.is_some() && self.is_writer(&replica, *node)
+                });
                 let node =
                     ready.map(|(node, _)| *node).min_by_key(|node| (!live.contains(node), *node));
                 // Without any replica here, `pack` explains why nothing travels.
@@ -216,6 +256,10 @@ impl Cargo for EachSideCargo {
             }
             Ok(sources)
         })
+    }
+
+    fn warnings(&self, turn: &Turn) -> Vec<String> {
+        self.host.all().iter().filter_map(|replica| self.unmerged_warning(turn, replica)).collect()
     }
 
     fn pack<'a>(&'a self, turn: &'a Turn, name: &'a str) -> Work<'a, Frames> {
@@ -229,8 +273,37 @@ impl Cargo for EachSideCargo {
                 turn.route.near()
             );
             let spools = Spools::of(&self.folder, turn.route.peer(), &replica.instance.store);
-            let theirs = position_of_peer(&turn.known, &replica)?;
+            let theirs =
+                position_of_peer(&turn.known, &replica, |node| self.is_writer(&replica, node))?;
             Ok(produce(move |out| pack::pack(replica, spools, theirs, out)))
+        })
+    }
+
+    fn check_signer<'a>(
+        &'a self,
+        turn: &'a Turn,
+        section: &'a Section,
+        signer: NodeId,
+    ) -> Work<'a, ()> {
+        work(async move {
+            let replica = self.replica(&turn.route, &section.name).await?;
+            let desired = self.host.fresh_desired_state();
+            let writers = Writers::of(&desired, &replica.instance.store);
+            let check = |node| self.state.with_labels_of(node, |labels| writers.check(labels));
+
+            // The labels of a node that this bundle introduces take a moment to reach the view.
+            let is_known = |node| self.state.view().is_ok_and(|view| view.node(node).is_some());
+            let is_decided = |node| check(node).is_ok() || is_known(node);
+            wait_for(|| Ok([section.node, signer].into_iter().all(is_decided).then_some(())))
+                .await?;
+
+            check(section.node).context("its changes are not merged, and stay at their site")?;
+            if !turn.route.is_at_site {
+                check(signer).context(
+                    "its changes are merged only from a bundle that a writer has packed",
+                )?;
+            }
+            Ok(())
         })
     }
 
@@ -250,8 +323,14 @@ impl Cargo for EachSideCargo {
             nodes.retain(|node| {
                 chosen.is_empty() || chosen.contains(node) || serving.contains(node)
             });
-            let rank =
-                |node: &NodeId| (!receiving.contains(node), !serving.contains(node), *node != me);
+            let rank = |node: &NodeId| {
+                (
+                    !self.is_writer(&replica, *node),
+                    !receiving.contains(node),
+                    !serving.contains(node),
+                    *node != me,
+                )
+            };
             match nodes.into_iter().min_by_key(rank) {
                 Some(node) => Ok((node != me).then_some(node)),
                 None => bail!("no reachable node of {} has a replica of `{name}`", route.near()),

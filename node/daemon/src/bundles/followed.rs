@@ -20,9 +20,11 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::Holding;
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::following::{Point, Progress, Purpose};
 use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_stores::data_access::{DataAccess, DataOrigin};
@@ -211,6 +213,25 @@ impl Carrier {
             turn.known.recipients.iter().filter(|node| !turn.known.away.contains(node));
         spec.and_then(|spec| spec.history()).is_some_and(|history| history.to.is_none())
             && present.any(|node| self.host.may_follow(*node, Purpose::History, instance))
+    }
+
+    /// Checks that the `node` of an offline site may state the data of `instance` at its office.
+    fn check_source(
+        &self,
+        turn: &Turn,
+        instance: &StoreInstance,
+        node: NodeId,
+    ) -> Result<(), CallError> {
+        if turn.route.is_at_site {
+            return Ok(());
+        }
+        if instance.is_of_other_cell(turn.route.site.as_str()) {
+            let why = format!("{} can't send the data of {instance} (rule: site)", turn.route.site);
+            return Err(CallError::new(ErrorKind::NotAllowed, why));
+        }
+
+        self.data.refresher.fresh_desired_state();
+        self.data.state.check_sender(StoreSenders::Holders, node, instance)
     }
 
     /// For each store among the `holdings`, the best node to pack it. `serves` is `None` for a node without its data.

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::record::Denial;
 use wattle_contracts::wire;
 
 use super::cargo::{Frame, Frames, Work};
@@ -70,5 +71,6 @@ pub(super) fn work<'a, T>(body: impl Future<Output = Result<T>> + Send + 'a) -> 
 }
 
 fn failed(error: anyhow::Error) -> CallError {
-    CallError::new(ErrorKind::Internal, format!("{error:#}"))
+    let kind = if error.is::<Denial>() { ErrorKind::NotAllowed } else { ErrorKind::Internal };
+    CallError::new(kind, format!("{error:#}"))
 }

@@ -335,6 +335,8 @@ impl Bundles {
         section: &Section,
         key: Option<BundleKey>,
     ) -> Result<Taken, CallError> {
+        cargo.check_signer(turn, section, staged.index.signer()).await?;
+
         let node = cargo.destination(turn, section).await?.unwrap_or(self.state.id());
         let (stored, (sender, mut receiver)) =
             (staged.parts.frames(section, key), mpsc::channel(2));

@@ -57,6 +57,9 @@ impl CallRouter {
         let link = {
             let asked = AccessRequest::Containers(request.containers());
             let leaving = EgressCall { source, contract: &contract, function, asked };
+            if request.operation.is_write() {
+                self.authorizer.authorize_write_egress(&desired, &leaving, &link.to)?;
+            }
             self.authorizer.authorize_egress(&leaving, &link.to, [(import.contract(), link)], 0)?
         };
         let data = data.map(|data| limited(data, &link.options.grant));
@@ -180,6 +183,9 @@ impl CallRouter {
                         .deny_unserved(route, &Denial::new(Rule::Contract, what)));
                 }
                 self.check_function(route, request.function())?;
+                if request.operation.is_write() {
+                    self.authorizer.authorize_write_ingress(authorized, route)?;
+                }
                 let link = {
                     let asked = AccessRequest::Containers(request.containers());
                     self.authorizer.authorize_request_ingress(authorized, route, &asked, 0)?

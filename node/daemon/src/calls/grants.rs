@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, CallRoute, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
-use wattle_contracts::provider::KeyValueRequest;
+use wattle_contracts::provider::{KeyValueRequest, SqlError};
 use wattle_contracts::record::{AccessRequest, Denial, Rule};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::authorization::{self, Granted};
@@ -231,7 +231,39 @@ impl CallAuthorizer {
         if links.peek().is_none() {
             return Ok(None);
         }
+        if request.operation.is_write() {
+            self.authorize_write_egress(desired, &leaving, store)?;
+        }
         self.authorize_egress(&leaving, store, links, bytes).map(Some)
+    }
+
+    /// Refuses a write to `store` unless this node is among its writers.
+    pub(super) fn authorize_write_egress(
+        &self,
+        desired: &DesiredState,
+        leaving: &EgressCall<'_>,
+        store: &ComponentId,
+    ) -> Result<(), CallError> {
+        let checked = self.state.check_writer(desired, store, self.state.id());
+        checked.map_err(|denial| self.deny_egress(leaving, store, &denial))
+    }
+
+    /// A function that counts and audits a statement with which a component on the node `origin` would change `store`.
+    pub(super) fn sql_refusal(
+        self: &Arc<Self>,
+        (origin, caller): (NodeId, &ComponentId),
+        store: &ComponentId,
+        denial: Denial,
+    ) -> impl Fn() -> SqlError + Send + Sync + use<> {
+        let this = Arc::clone(self);
+        let source = Source::Component(caller.clone());
+        let store = store.to_string();
+        move || {
+            let message = format!("{source} may only read `{store}`: {denial}");
+            let error = this.refuse(End::In, &source, &store, denial.rule, message);
+            this.note_denied(&source, Some(origin), &store, &error);
+            SqlError::of_call(error)
+        }
     }
 
     /// Refuses an operation on a store to which no link leads.

@@ -1,12 +1,13 @@
 //! The requests with which a start has its databases migrated, at the calling and at the serving end.
 //!
-//! Any member may send one, along no link: it names a version that is declared, and returns no data.
+//! Any node of the provider's site may send one, along no link: it names a version that is declared, and returns no data.
 
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::provider::MigrationStatus;
 use wattle_contracts::wire;
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::following::Purpose;
 use wattle_mesh_core::migrations::{ASK_TIMEOUT, CopySchema, Schema, SchemaNeed, contract};
@@ -98,13 +99,25 @@ impl CallRouter {
         wire::decode(&reply.payload).map_err(|error| wire_error(provider, &error))
     }
 
-    /// Answers such a request from another node.
+    /// Answers such a request from the node `origin`.
     pub(crate) async fn serve_migration(
         &self,
+        origin: NodeId,
         provider: &ComponentId,
         payload: &[u8],
     ) -> Result<Reply, CallError> {
+        self.state.check_sender_here(StoreSenders::Site, origin, provider)?;
         let schema = wire::decode(payload).map_err(|error| wire_error(provider, &error))?;
+        let desired = self.state.published();
+        if Schema::has_failed(&desired, provider, schema) {
+            self.state.check_writer(&desired, provider, origin).map_err(|denial| {
+                CallError::new(
+                    ErrorKind::NotAllowed,
+                    format!("the update has failed, and {denial}"),
+                )
+            })?;
+        }
+
         let elsewhere =
             || CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id()));
         let status = self.providers.migrate(provider, schema).await.ok_or_else(elsewhere)?;

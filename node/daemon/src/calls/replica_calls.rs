@@ -16,7 +16,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::invoke::retry::may_retry;
 use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::{KnownNode as _, carries};
-use wattle_mesh_core::stores::{AttemptFailure, LeaderCall, LeaderSearch};
+use wattle_mesh_core::stores::{AttemptFailure, LeaderCall, LeaderSearch, Writers};
 use wattle_mesh_net::{BodyStream, NodeView, Reply};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::keyvalue::{Attempt, AttemptOutcome, CONTRACT, in_parts, whole};
@@ -204,6 +204,13 @@ impl CallRouter {
         let (desired, view) = (self.state.desired(), self.state.view()?);
         let Target::Provider(spec) = desired.target(store)? else { return Ok(None) };
         let instance = StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels());
+        let writers = Writers::of(&desired, store);
+        let is_trusted = |node: &NodeView, instance: &StoreInstance| {
+            let labels = &node.about.labels;
+            instance.is_used_by(labels)
+                && writers.let_pass(labels, desired.labels())
+                && (carries(labels, &spec.on) || self.state.may_hold(node.id, instance))
+        };
         let able = view.alive().filter(|node| {
             let serves = if node.is_self {
                 self.providers.each_side().service(store).is_some()
@@ -212,7 +219,7 @@ impl CallRouter {
             };
             serves
                 && !tried.contains(&node.id)
-                && instance.as_ref().is_some_and(|instance| instance.is_used_by(&node.about.labels))
+                && instance.as_ref().is_some_and(|instance| is_trusted(node, instance))
                 && carries(&node.about.labels, &options.require)
         });
         let able: Vec<_> = able.map(|node| node.candidate(store)).collect();

@@ -18,7 +18,9 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::whole;
-use wattle_node_providers::sql::{CONTRACT, DatabaseLink, RoutedDatabase, ServedDatabases};
+use wattle_node_providers::sql::{
+    CONTRACT, DatabaseLink, QueriesOnly, RoutedDatabase, ServedDatabases,
+};
 use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::CallContext;
 
@@ -196,6 +198,21 @@ impl CallRouter {
             return SqlReply::Failed(error);
         }
         let transactions = self.providers.backends().transactions();
+        // An open transaction keeps the rights with which it has begun.
+        if matches!(request.operation, Op::Run(_) | Op::Begin)
+            && let Err(denial) = self.state.check_writer(desired, provider, caller.0)
+        {
+            let refuse = self.authorizer.sql_refusal(caller, provider, denial);
+            let backends = QueriesOnly::new(
+                Arc::clone(&self.providers),
+                self.reader_turns.of(caller.0, provider),
+                refuse,
+            );
+            let databases =
+                ServedDatabases { node: self.state.id(), backends: &backends, transactions };
+            return Box::pin(databases.execute(caller, (provider, server), request, until)).await;
+        }
+
         let databases =
             ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
         let is_commit = matches!(request.operation, Op::Commit(_));

@@ -226,6 +226,7 @@ impl Deployer {
             self.check_servers(&app, &manifest, request).await?;
         }
         notes.extend(self.check_stores_for_apply(&app, request).await?);
+        notes.extend(self.writer_warnings(&app));
         notes.extend(self.secrets.earlier_secrets(&app));
         notes.extend(self.offline_warnings(desired.offline_sites(), [&app]));
         for earlier in desired.app(&app.name).into_iter().flat_map(|earlier| &earlier.timers) {

@@ -102,6 +102,7 @@ impl Node {
             self.providers.each_side().clone(),
             self.stores.clone(),
             self.known_damage.clone(),
+            self.audit.clone(),
             mesh.clone(),
             stop.clone(),
         ));

@@ -84,7 +84,9 @@ impl StoreAdmin {
         ensure!(!self.keyvalue.is_leaving(&name), "`{store}` is being moved or copied");
         let view = self.state.view()?;
         let has_replica = |node: &NodeView| {
-            node.runs.components.contains_key(store) && instance.is_used_by(&node.about.labels)
+            node.runs.components.contains_key(store)
+                && instance.is_used_by(&node.about.labels)
+                && self.state.may_hold(node.id, &instance)
         };
         ensure!(
             !is_replicated(&self.state.desired(), store) || !view.nodes.values().any(has_replica),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::wire;
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::placement;
 use wattle_mesh_core::routing::carries;
 use wattle_node_base::state::{NodeState, homes};
@@ -211,6 +212,7 @@ pub async fn find_switched(
         view.others()
             .filter(|node| node.is_reachable() && node.runs.components.contains_key(store))
             .map(|node| node.id)
+            .filter(|node| state.check_sender_here(StoreSenders::Holders, *node, store).is_ok())
             .take(MAX_TRIED),
     );
     nodes.extend(providers.replicas().has(store).then(|| state.id()));

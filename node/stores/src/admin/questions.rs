@@ -71,6 +71,8 @@ impl StoreAdmin {
 
     /// Lets another node use a store of this one, as long as the answer is read.
     pub fn answer_open(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
+        self.state.check_writing_question(question)?;
+
         let (stores, store, request) =
             (Arc::clone(self), question.target.clone(), question.read()?);
         let open = async move {

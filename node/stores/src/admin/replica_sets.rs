@@ -208,6 +208,8 @@ impl StoreAdmin {
             let labels = &node.about.labels;
             let is_near = carries(labels, &spec.on) || node.runs.components.contains_key(store);
             let instance = is_near.then(|| StoreInstance::of(store.clone(), per, labels)).flatten();
+            let instance =
+                instance.filter(|it| carries(labels, &spec.on) || self.state.may_hold(node.id, it));
             let near = instance.map(|instance| sites.entry(instance).or_default());
             if tiebreaker.is_some_and(|on| carries(labels, on)) {
                 everywhere.push(node);

@@ -15,6 +15,7 @@ use wattle_contracts::record::{HomeRole, Record, RecordKey, StoreInstance, Store
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{self, WireError};
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_base::rpc::{self, Protocol};
 use wattle_node_base::state::NodeState;
@@ -37,6 +38,11 @@ const NOT_THE_HOME: &str = "the sender is not the store's home, as far as the re
 
 /// Limits the parts of stores that are received at once. Each may hold a value of the largest size.
 static PARTS: Semaphore = Semaphore::const_new(4);
+
+/// The refusal of a node that no operator has named for a copy.
+#[derive(Debug, thiserror::Error)]
+#[error("no copy into `{0}` is in progress")]
+struct NoSession(ComponentId);
 
 /// A request of the transfer protocol.
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,6 +99,38 @@ pub(super) enum Transfer {
     HasRecords { versions: Vec<(RecordKey, Version)> },
 }
 
+impl Transfer {
+    fn senders(&self) -> StoreSenders {
+        match self {
+            // A preparation must also come from the home, and each further step from the node that has prepared.
+            Self::Prepare { .. }
+            | Self::PrepareElected { .. }
+            | Self::Rows { .. }
+            | Self::ExpiringRows { .. }
+            | Self::Files { .. }
+            | Self::Keep { .. }
+            | Self::KeepRows { .. }
+            | Self::KeepFiles { .. }
+            | Self::Finish { .. }
+            | Self::GiveBack { .. } => StoreSenders::Holders,
+            // The content of a parcel has its own rule.
+            Self::Operate { .. } | Self::Keys { .. } | Self::Parcel { .. } => StoreSenders::Named,
+            // An introduction only exchanges signed records, which have their own rules.
+            Self::Introduce { .. }
+            | Self::Serves
+            | Self::Sends { .. }
+            | Self::Home
+            | Self::StartEmpty
+            | Self::SwitchedTo
+            | Self::Holds
+            | Self::HasData
+            | Self::IsAt { .. }
+            | Self::IsRestored
+            | Self::HasRecords { .. } => StoreSenders::Members,
+        }
+    }
+}
+
 impl rpc::Request for Transfer {
     const PROTOCOL: Protocol = Protocol::Stores;
     type Response = Answer;
@@ -147,7 +185,10 @@ impl StoreAdmin {
         let place = if body.is_some() { Some(PARTS.acquire().await) } else { None };
         let payload = keyvalue::whole(payload, body).await?;
         let decode = |message: Bytes| {
-            wire::decode_large::<Transfer>(&message).map_err(|error| internal(error.to_string()))
+            let what = wire::decode_large::<Transfer>(&message)
+                .map_err(|error| internal(error.to_string()))?;
+            self.refresher.fresh_desired_state();
+            self.state.check_sender_here(what.senders(), from, store).map(|()| what)
         };
         let answer = match decode(payload)? {
             Transfer::Parcel { id } => {
@@ -158,7 +199,11 @@ impl StoreAdmin {
             }
             what => self.answer_transfer(from, store, what, false).await,
         };
-        let answer = answer.map_err(|error| internal(format!("{error:#}")))?;
+        let answer = answer.map_err(|error| {
+            let kind =
+                if error.is::<NoSession>() { ErrorKind::NotAllowed } else { ErrorKind::Internal };
+            CallError::new(kind, format!("{error:#}"))
+        })?;
         let answer = wire::encode(&answer).map_err(|error| internal(error.to_string()))?;
         let (payload, body) = keyvalue::in_parts(answer);
         Ok(Reply { payload, body })
@@ -295,7 +340,7 @@ impl StoreAdmin {
         from: NodeId,
     ) -> anyhow::Result<()> {
         let allows = self.store_sessions.allows(session, store, from);
-        anyhow::ensure!(allows, "no copy into `{store}` is in progress");
+        anyhow::ensure!(allows, NoSession(store.clone()));
         Ok(())
     }
 

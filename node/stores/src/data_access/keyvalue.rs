@@ -52,6 +52,9 @@ impl DataAccess {
             KeyValueAction::Rm(_) => "rm",
             KeyValueAction::Ls(_) => "ls",
         };
+        if action.is_write() {
+            self.state.check_writing_question(question)?;
+        }
         self.admit(question, &bucket, operation.into())?;
         let bucket = OperatorBucket { providers: Arc::clone(&self.providers), store, name: bucket };
         Ok(response(stream::unfold(Some((bucket, action, None)), |next| async move {

@@ -68,8 +68,17 @@ impl DataAccess {
         };
         let kinds: BTreeSet<&str> =
             split(dialect_of(&backend), &query.script)?.iter().map(kind).collect();
+        let has_write = kinds
+            .iter()
+            .any(|kind| !matches!(*kind, "EXPLAIN" | "PRAGMA" | "SELECT" | "WITH" | "other"));
         self.admit(question, &query.database, Vec::from_iter(kinds).join(", "))?;
-        let may_write = question.name != READ_ONLY_SQL_QUESTION;
+        // Only the database can tell whether the other statements write.
+        let allowed = self.state.check_writing_question(question);
+        let may_write = question.name != READ_ONLY_SQL_QUESTION && allowed.is_ok();
+        if has_write {
+            allowed?;
+        }
+
         let providers = Arc::clone(&self.providers);
         Ok(in_time(query.timeout_millis, async move {
             run(&*providers, &provider, &backend, &query, is_declared, may_write).await

@@ -173,6 +173,7 @@ impl DataAccess {
             None => self.served_store(&question.target)?,
         };
         let uploads = Arc::clone(&self.uploads);
+        self.state.check_writing_question(question)?;
         let step: RestoreStep = question.read()?;
         if let RestoreStep::Begin { replace, .. } = step {
             self.admit(

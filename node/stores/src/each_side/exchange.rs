@@ -78,6 +78,8 @@ impl LocalReplica {
                     blobs.request_audit();
                 }
             }
+            // A source that is losing its right could keep a transfer open.
+            self.check_supplier(node)?;
             let next = part.next.clone();
             let receive = self.receive(difference.clone(), part);
             let Some(from) = next else { break receive.await? };
@@ -206,7 +208,9 @@ impl LocalReplica {
         }
     }
 
-    fn source(&self, node: NodeId) -> Result<Source, CallError> {
+    /// Begins a transfer. All data that this replica gets over a line passes here.
+    fn source(&self, node: NodeId) -> Result<Source> {
+        self.check_supplier(node)?;
         Ok((node, Arc::new(BulkTransfer::begin(&self.state, &self.instance.store, node, 0)?)))
     }
 

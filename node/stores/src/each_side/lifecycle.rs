@@ -149,7 +149,8 @@ impl LocalReplica {
 
     /// The summary of a linked replica that serves, and has no known damage.
     pub(super) async fn sound_peer(&self, layout: &Layout) -> Option<Summary> {
-        for node in layout.upstream.iter().chain(&layout.links).take(MAX_ASKED) {
+        let links = layout.links.difference(&layout.barred);
+        for node in layout.upstream.iter().chain(links).take(MAX_ASKED) {
             match self.greet(*node).await {
                 Ok(theirs) if theirs.serves => return Some(theirs),
                 _ => {}

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{LabelSelector, NodeId};
+use wattle_contracts::id::{LabelSelector, Labels, NodeId};
 use wattle_contracts::record::{OfflineSite, ProviderSpec, RecordKey, StoreInstance};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::merge::{Eligible, Layout, deleted_before};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::{Writers, earlier_declarations};
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView};
 
 /// Maximum number of nodes that are asked whether they have the data, before a store is created.
@@ -20,7 +21,13 @@ pub struct Plan {
     pub layout: Option<Layout>,
     /// The labels of the nodes that may have a replica.
     pub on: LabelSelector,
-    /// Those of them that may exchange data with it: across an air gap, only during a port call.
+    /// The labels of the nodes that may change the store; `None` for all.
+    pub writers: Option<LabelSelector>,
+    /// Whether this node is one of those.
+    pub(super) is_writer: bool,
+    /// Whether this node has seen the store's first declaration arrive.
+    pub(super) is_new: bool,
+    /// The nodes in `on` that may exchange data with it: across an air gap, only during a port call.
     pub eligible: BTreeSet<NodeId>,
     /// Whether a node has the data with which this cell exchanges bundles.
     pub(super) has_holder_across_gap: bool,
@@ -28,7 +35,7 @@ pub struct Plan {
     pub(super) former_homes: BTreeSet<NodeId>,
     /// Some other nodes that have announced a replica.
     pub(super) holders: BTreeSet<NodeId>,
-    /// Some of them that are alive.
+    /// Some of them that are alive, and are writers or take this node's writes.
     pub(super) live_holders: Vec<NodeId>,
     /// Other nodes that may have the data without having announced it yet.
     pub(super) witnesses: BTreeSet<NodeId>,
@@ -37,12 +44,14 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan for `instance`, whose `spec` is confined to this node's site.
+    /// The plan for `instance`, whose `spec` is confined to this node's site. It `is_recent` if it was declared just
+    /// before the first plan.
     pub(super) fn new(
         mesh: &Mesh,
         desired: &DesiredState,
         (instance, spec): (&StoreInstance, &ProviderSpec),
         is_damaged: bool,
+        is_recent: bool,
     ) -> Self {
         let (view, rights, me, homes) =
             (mesh.view(), mesh.rights(), mesh.node_id(), desired.homes());
@@ -62,6 +71,15 @@ impl Plan {
             let announced = node.runs.components.get(&instance.store);
             announced.is_some_and(|it| is_here || deleted.is_none_or(|before| it.app >= before))
         };
+
+        // The last replicas of a store may be on nodes that are no writers, so it is not created empty beside them. But they
+        // can't keep it from being created if this node has seen its first declaration arrive.
+        let writers = Writers::of(desired, &instance.store);
+        let is_new = writers.are_named()
+            && is_recent
+            && earlier_declarations(instance, |key| records.get(key)).is_empty();
+        let is_heeded = |labels: &Labels| !is_new || writers.include(labels);
+
         // A new site has the summary of its office a moment before its view shows those nodes.
         let office =
             own.and_then(|own| OfflineSite::of(records.get(&OfflineSite::key(&own.cell))?));
@@ -72,6 +90,7 @@ impl Plan {
         let has_holder_across_gap = is_office_pending
             || far.iter().any(|node| {
                 serves(node)
+                    && is_heeded(&node.about.labels)
                     && own.is_some_and(|own| {
                         Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
                     })
@@ -98,15 +117,25 @@ impl Plan {
         let former_homes = spec.node.into_iter().chain(elected).map(|home| mesh.present(home));
         let former_homes: BTreeSet<_> =
             former_homes.filter(|home| !rights.is_revoked(*home)).collect();
-        let alive = eligible.iter().filter(|one| one.is_alive).map(|one| one.node);
+        let heeded = eligible.iter().filter(|one| is_heeded(one.labels));
+        let alive = heeded.clone().filter(|one| one.is_alive).map(|one| one.node);
         let witnesses = alive.take(MAX_WITNESSES).chain(former_homes.iter().copied());
-        let holders = eligible.iter().filter(|one| one.serves && one.node != me);
-        let live_holders = holders.clone().filter(|one| one.is_alive);
+        let holders = heeded.filter(|one| one.serves && one.node != me);
+        let live_holders = holders.clone().filter(|one| {
+            one.is_alive
+                && (writers.include(one.labels) || writers.let_pass(desired.labels(), one.labels))
+        });
+        let layout = replication.map(|it| Layout {
+            has_holder: holders.clone().next().is_some(),
+            ..Layout::with_port_call(&instance.store, it, writers, me, &eligible, &reached)
+        });
         Self {
             live_holders: live_holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
             holders: holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
-            layout: replication
-                .map(|it| Layout::with_port_call(&instance.store, it, me, &eligible, &reached)),
+            layout,
+            writers: writers.0.cloned(),
+            is_new,
+            is_writer: writers.include(desired.labels()),
             on: spec.on.clone(),
             has_holder_across_gap,
             witnesses: witnesses.filter(|node| *node != me).collect(),

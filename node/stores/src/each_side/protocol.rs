@@ -145,6 +145,17 @@ pub(super) fn unexpected() -> CallError {
 }
 
 impl Request {
+    /// Whether a node with the selection `caller` may send it to one with the selection `own`.
+    fn is_allowed(&self, caller: impl FnOnce() -> Selection, own: Selection) -> bool {
+        match self {
+            // Any member may see the status.
+            Self::Status | Self::Holding => true,
+            // The callee then pulls the announced writes, if the store's `writers` allow that.
+            Self::Greet(_) => caller().supplies(own),
+            Self::Pull(..) | Self::Continue { .. } | Self::Bytes { .. } => own.supplies(caller()),
+        }
+    }
+
     /// The packing of the response, if that has data.
     fn packing(&self) -> Option<Packing> {
         match self {
@@ -229,13 +240,16 @@ pub(super) async fn serve(
         return Err(refusal());
     }
     let request: Request = wire::decode(&whole(payload, body).await?).map_err(failed)?;
+    if !request.is_allowed(|| replica.selection_of(caller), own) {
+        return Err(refusal());
+    }
+
     let packing = request.packing();
     let (response, data) = match request {
         Request::Status => (Response::Status(replica.status()), Bytes::new()),
         Request::Holding => {
             (Response::Holding(replica.holding().await.map_err(failed)?), Bytes::new())
         }
-        Request::Greet(_) if !may_supply() => return Err(refusal()),
         Request::Greet(theirs) => {
             // A replica of another store gets the summary too, from which it learns that.
             if theirs.checksum.is_none() || replica.check_source(caller, &theirs.vector).is_ok() {
@@ -243,7 +257,6 @@ pub(super) async fn serve(
             }
             (Response::Summary(replica.summary().map_err(failed)?), Bytes::new())
         }
-        _ if !may_fetch() => return Err(refusal()),
         Request::Pull(base, packing) => {
             replica.check_receiver(caller, &base).map_err(another_store)?;
             let offer = Offer::new(replica, SmallRng::from_os_rng().random(), base)?;

@@ -12,7 +12,7 @@ use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::record::{ProviderKind, ProviderSpec, StoreInstance};
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::wire;
-use wattle_mesh_core::merge::{Admission, MergeError, Peers, Selection, Summary, Vector};
+use wattle_mesh_core::merge::{Admission, MergeError, Peers, Selection, Summary, Unmerged, Vector};
 use wattle_mesh_core::stores::Refusal;
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
@@ -57,6 +57,8 @@ pub struct LocalReplica {
     pub(super) handed_over: Mutex<Vector>,
     /// The refusals that were logged, by node and reason.
     refused: Mutex<BTreeSet<(NodeId, String)>>,
+    /// The writes of other nodes that the store's `writers` keep out.
+    pub(super) refused_writes: Mutex<Unmerged>,
     serves: AtomicBool,
     pub(super) woken: Notify,
 }
@@ -83,6 +85,9 @@ impl LocalReplica {
             _ => (Arc::new(MergingStore::new(keyvalue.clone(), id.clone())), None),
         };
         store.tables().claim(true);
+
+        let mut peers = Peers::default();
+        plan.layout.iter().for_each(|layout| peers.bar(&layout.barred));
         Ok(Arc::new(Self {
             state: Arc::clone(&host.state),
             incarnation: host.state.data_incarnation(&instance),
@@ -95,12 +100,13 @@ impl LocalReplica {
             staging: tokio::sync::Mutex::default(),
             merging: Arc::default(),
             plan: Mutex::new(Arc::new(plan)),
-            peers: Mutex::default(),
+            peers: Mutex::new(peers),
             status: Mutex::default(),
             problem: Mutex::default(),
             missing: Mutex::default(),
             handed_over: Mutex::default(),
             refused: Mutex::default(),
+            refused_writes: Mutex::default(),
             serves: AtomicBool::new(false),
             woken: Notify::new(),
         }))
@@ -170,6 +176,8 @@ impl LocalReplica {
     }
 
     pub(super) fn set_plan(&self, plan: Plan) {
+        plan.layout.iter().for_each(|layout| lock(&self.peers).bar(&layout.barred));
+
         let mut known = lock(&self.plan);
         if **known != plan {
             *known = Arc::new(plan);
@@ -182,6 +190,14 @@ impl LocalReplica {
     }
 
     pub(super) fn heard(&self, node: NodeId, summary: Summary) {
+        if self.check_supplier(node).is_err() {
+            self.note_refused(node, &summary.vector);
+            // The layout bars only the nodes that `on` still selects.
+            if !self.plan().eligible.contains(&node) {
+                return self.wake();
+            }
+        }
+
         lock(&self.peers).heard(node, summary);
         self.wake();
     }

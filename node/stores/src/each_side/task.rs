@@ -8,14 +8,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::{MergePeer, MergeState, MergeStatus};
-use wattle_mesh_core::merge::{Exchange, ExpiryClock, Head, Layout, Stage, Summary};
+use wattle_mesh_core::merge::{Exchange, ExpiryClock, Head, Layout, Stage, Summary, Unmerged};
 use wattle_mesh_net::WallClock;
 use wattle_node_base::lock;
+use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::MergeStep;
 
 use super::lifecycle::MemberChange;
 use super::protocol::Holding;
 use super::replica::LocalReplica;
+use super::writers::{ONLY_READERS, UNMERGED};
 use crate::admin::StoreAdmin;
 
 /// Minimum time between two steps, so that a stream of writes does not cause a step for each.
@@ -40,7 +42,7 @@ const DATA_PATIENCE: Duration = Duration::from_secs(4);
 const MAX_HANDOVER_PAUSE: Duration = Duration::from_secs(600);
 
 /// Keeps `replica` in line with its plan and its peers.
-pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
+pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>, audit: Arc<Audit>) {
     let now = Instant::now();
     let mut task = Task {
         replica: Arc::clone(&replica),
@@ -59,6 +61,9 @@ pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
         failing: None,
         missing: 0,
         handover: Handover::default(),
+        audit,
+        own_writes: Unmerged::default(),
+        has_unmerged: false,
     };
     loop {
         task.due = None;
@@ -66,6 +71,7 @@ pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
         if problem.is_some() {
             task.again_in(RETRY_PAUSE);
         }
+        task.watch_unmerged();
         task.report(problem);
         sleep(STEP_PAUSE).await;
         tokio::select! {
@@ -107,6 +113,10 @@ struct Task {
     /// The number of blobs whose bytes no linked replica has.
     missing: usize,
     handover: Handover,
+    audit: Arc<Audit>,
+    /// The writes of this replica that no writer has, and whether they are reported.
+    own_writes: Unmerged,
+    has_unmerged: bool,
 }
 
 /// The attempts to hand over the writes to one of some replicas.
@@ -307,7 +317,8 @@ impl Task {
     /// Drops old tombstones. The root also deletes expired keys.
     async fn clean(&mut self, layout: &Layout) -> Result<()> {
         let (store, now) = (Arc::clone(&self.replica.store), WallClock::default().now().0);
-        let writer = layout.upstream.is_empty().then(|| store.writer());
+        let is_root = layout.upstream.is_empty() && self.replica.plan().is_writer;
+        let writer = is_root.then(|| store.writer());
         let due = self.replica.snapshot()?.read(|step| step.next_cleaning(writer.is_some()))?;
         if writer.is_none() || due.is_none_or(|due| due > now) {
             self.expiry.reset();
@@ -386,6 +397,24 @@ impl Task {
         Ok(())
     }
 
+    /// Reports the writes of this node and of others that the store's `writers` keep from merging.
+    fn watch_unmerged(&mut self) {
+        let Some(head) = &self.head else { return };
+        let now = self.replica.state.now();
+        self.replica.audit_refused(&head.vector, &self.audit);
+
+        let has_unmerged = self.replica.keeps_unmerged(&head.vector, &mut self.own_writes);
+        if has_unmerged && !self.has_unmerged {
+            tracing::warn!("the replica of {}: {UNMERGED}", self.replica.instance);
+        }
+        self.has_unmerged = has_unmerged;
+
+        let others = lock(&self.replica.refused_writes).next_due(now);
+        for due in others.into_iter().chain(self.own_writes.next_due(now)) {
+            self.again_in(due.since(now));
+        }
+    }
+
     fn report(&mut self, problem: Option<String>) {
         let (replica, plan) = (Arc::clone(&self.replica), self.replica.plan());
         let head = self.head.clone().unwrap_or_default();
@@ -401,13 +430,17 @@ impl Task {
         if peers.is_empty() {
             self.failing = None;
         }
+        let has_only_readers = !plan.holders.is_empty()
+            && plan.layout.as_ref().is_some_and(|it| plan.holders.is_subset(&it.barred));
         let problem = problem.or_else(|| match (&self.failing, self.waits_since) {
+            _ if is_stranded && !plan.is_writer => Some(UNMERGED.into()),
             _ if is_stranded => Some("`on` no longer selects this node, which has writes that no other replica has yet: connect it to one, or select it again".into()),
             _ if self.missing > 0 && plan.has_holder_across_gap => Some(format!("this replica lacks the bytes of {} objects, and asks for them with the next bundle", self.missing)),
             _ if self.missing > 0 => Some(format!("no reachable replica has the bytes of {} objects: write or delete them", self.missing)),
             (Some((since, why)), _) if since.elapsed() > PATIENCE => Some(why.clone()),
             (_, Some(since)) if since.elapsed() > DATA_PATIENCE && peers.is_empty() && head.stage != Stage::Adopting => {
                 Some(match plan.has_holder_across_gap {
+                    _ if has_only_readers => ONLY_READERS.into(),
                     true => "this replica waits for the bundle that brings its data".into(),
                     false => "this replica waits for a node that has the data: start that node, or revoke it if it is lost".into(),
                 })
@@ -428,7 +461,8 @@ impl Task {
             checksum,
             conflicts,
             peers,
-            problem: problem.clone(),
+            // The replica serves all the same, so this must not fail an update.
+            problem: problem.clone().or_else(|| self.has_unmerged.then(|| UNMERGED.into())),
         };
         *lock(&replica.status) = exists.then_some(status);
         let before = std::mem::replace(&mut *lock(&replica.problem), problem.clone());

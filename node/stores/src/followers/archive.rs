@@ -10,7 +10,7 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future, stream}
 use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
 use wattle_mesh_core::following::{
-    Catalog, Content, Faults, Point, Progress, Run, RunId, Segment, SegmentName,
+    Catalog, Content, Faults, Point, Progress, Run, RunId, Seal, Segment, SegmentName,
 };
 use wattle_node_local::timestamp;
 use wattle_node_providers::blobstore::{Containers, PAGE};
@@ -48,6 +48,8 @@ pub(super) struct Archive {
     latest: Option<(SegmentName, Point)>,
     /// False while a change is under way, so that the objects are listed again if that is interrupted.
     is_loaded: bool,
+    /// Whether new segments get a [`Seal`].
+    pub(super) is_sealing: bool,
 }
 
 impl Archive {
@@ -67,6 +69,7 @@ impl Archive {
             head: None,
             latest: None,
             is_loaded: false,
+            is_sealing: false,
         }
     }
 
@@ -132,8 +135,9 @@ impl Archive {
         };
         let end = segment.end().context("a segment contradicts itself")?;
 
+        let mut seal = self.seal_of(id, &segment, now);
         let mut received = now;
-        if let Some(name) = open {
+        if let Some(name) = open.filter(|last| seal.may_join(last.seal)) {
             let mut last = self.read(name).await?;
             if size(&last) + size(&segment) <= MAX_JOINED_BYTES {
                 last.extend(segment);
@@ -142,11 +146,15 @@ impl Archive {
             }
         }
 
-        let name = self.write(id, segment, received).await?;
+        let last = self.catalog.run(id).and_then(|run| run.changes.last());
+        if let Some(last) = last.filter(|last| last.start == segment.from.last.index) {
+            seal = seal.over(last.seal);
+        }
+        let name = self.write(id, segment, received, seal).await?;
         let run = self.catalog.run(id);
         let has_hole = run.is_some_and(|run| !run.unreachable.is_empty());
         let replaced =
-            run.and_then(|run| run.changes.last().copied()).filter(|last| last.start == name.start);
+            run.and_then(|run| run.changes.last().copied()).filter(|last| name.replaces(last));
         self.delete(replaced.as_slice()).await?;
         if has_hole {
             // The segments after it may count again.
@@ -235,12 +243,13 @@ impl Archive {
         run: RunId,
         segment: Segment,
         received: u64,
+        seal: Seal,
     ) -> Result<SegmentName> {
         self.is_loaded = false;
         let name =
             SegmentName::new(run, &segment, received).context("a segment contradicts itself")?;
         let bytes = spawn_blocking(move || pack(&segment)).await??;
-        let name = SegmentName { bytes: bytes.len() as u64, ..name };
+        let name = SegmentName { bytes: bytes.len() as u64, seal, ..name };
 
         let stored = async {
             if name.piece == Some(0) {
@@ -272,6 +281,11 @@ impl Archive {
         let mut names = self.list().await?;
         names.retain(|name| name.run.writer == self.writer);
         self.delete(&names).await
+    }
+
+    fn seal_of(&self, run: RunId, segment: &Segment, now: u64) -> Seal {
+        let sealed = self.is_sealing.then(|| self.catalog.sealed_until(run, now));
+        sealed.and_then(|sealed| Seal::new(segment, sealed, now)).unwrap_or_default()
     }
 
     async fn list(&self) -> Result<Vec<SegmentName>> {
@@ -319,7 +333,8 @@ async fn fetch(
     let object =
         download(containers, container, name).await.context("its archive can't be read")?;
     let is_named = |segment: &Segment| {
-        SegmentName::new(name.run, segment, name.received) == Some(SegmentName { bytes: 0, ..name })
+        SegmentName::new(name.run, segment, name.received)
+            == Some(SegmentName { bytes: 0, seal: Seal::default(), ..name })
     };
     Ok(spawn_blocking(move || unpack(object)).await?.filter(is_named))
 }

@@ -9,6 +9,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
 use wattle_mesh_core::following::{Point, Purpose, SourceReport, SourceSearch, Urgency};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::Writers;
 use wattle_mesh_net::{NodeStatus, NodeView};
 
 use super::FollowerHost;
@@ -156,6 +157,9 @@ impl Round<'_> {
         loop {
             let (sources, is_across_gap) = self.sources();
             let mut search = SourceSearch::new(self.host.data.state.id(), self.urgency);
+            if let Some(epoch) = self.recorded_epoch() {
+                search.trust_epoch(epoch);
+            }
             for source in sources {
                 if self
                     .drain(source, None)
@@ -199,6 +203,13 @@ impl Round<'_> {
         }
     }
 
+    /// The store's current epoch, if the mesh is hardened.
+    fn recorded_epoch(&self) -> Option<u64> {
+        let desired = self.host.data.state.published();
+        let epochs = desired.hardening().map(|_| self.host.data.providers.replicas().epochs())?;
+        Some(epochs.of(&self.follower.id.instance, desired.deletions()).current()?.epoch().0)
+    }
+
     /// The live sources in order, and whether an air gap lies before all nodes of the store.
     fn sources(&self) -> (Vec<Source>, bool) {
         let Identity { purpose, instance, .. } = &self.follower.id;
@@ -210,8 +221,10 @@ impl Round<'_> {
         };
 
         let tiebreaker = spec.replication.as_ref().and_then(|it| it.tiebreaker.as_ref());
+        let writers = Writers::of(&desired, &instance.store);
         let has_store = |node: &NodeView| {
             instance.is_used_by(&node.about.labels)
+                && writers.include(&node.about.labels)
                 && carries(&node.about.labels, &spec.on)
                 && node.runs.components.contains_key(&instance.store)
         };

@@ -186,6 +186,8 @@ impl Followers {
 
         let mut archive =
             MutexGuard::try_map(slot, Option::as_mut).ok().context("it is not open")?;
+        archive.is_sealing =
+            follower.id.purpose == Purpose::History && self.state.published().hardening().is_some();
         archive.load().await?;
         Ok(LockedArchive { archive, follower })
     }

@@ -10,6 +10,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire::{self, WireError};
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::following::{Point, Progress, Purpose, Segment, SourceRole};
 use wattle_mesh_net::Reply;
 use wattle_node_base::bulk::{BulkTransfer, Offered, Packing};
@@ -62,6 +63,17 @@ pub(crate) struct Answer {
     pub(crate) segment: Option<Segment>,
 }
 
+impl Request {
+    fn senders(&self) -> StoreSenders {
+        match self.pull {
+            // The follower then asks the sources that it chooses itself.
+            None => StoreSenders::Members,
+            // Those that `history` or `copies` selects.
+            Some(_) => StoreSenders::Named,
+        }
+    }
+}
+
 impl rpc::Request for Request {
     const PROTOCOL: Protocol = Protocol::Followers;
 
@@ -81,9 +93,11 @@ impl FollowerHost {
         payload: &[u8],
     ) -> Result<Reply, CallError> {
         let served = async {
-            let Request { site, pull } = wire::decode(payload)?;
-            let instance = StoreInstance { store: store.clone(), site };
-            let Some((pull, packing)) = pull else {
+            let request: Request = wire::decode(payload)?;
+            let instance = StoreInstance { store: store.clone(), site: request.site.clone() };
+            self.data.state.check_sender(request.senders(), from, &instance)?;
+
+            let Some((pull, packing)) = request.pull else {
                 self.wake_followers(&instance);
                 return Ok(Vec::new());
             };

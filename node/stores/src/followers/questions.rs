@@ -25,6 +25,9 @@ use super::{FollowerHost, Followers, Restored};
 /// The start of an earlier state's name within its app. The follower's key and the time follow.
 const PREFIX: &str = "history-";
 
+/// The end of the name of a history's last state.
+const LAST: &str = "-last";
+
 /// Maximum wait for the latest changes.
 const DEMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -37,6 +40,8 @@ pub(crate) struct Past {
     follower: Arc<Follower>,
     /// In milliseconds since the Unix epoch.
     pub(crate) time: u64,
+    /// Whether it is the end of the history, whose time the store's clock may have shown before.
+    is_last: bool,
 }
 
 impl Past {
@@ -67,7 +72,8 @@ impl Past {
 
     /// The target of the questions that read it.
     fn name(&self) -> Result<ComponentId> {
-        let name = format!("{PREFIX}{}-{}", self.follower.id.key(), self.time);
+        let suffix = if self.is_last { LAST } else { "" };
+        let name = format!("{PREFIX}{}-{}{suffix}", self.follower.id.key(), self.time);
         Ok(ComponentId::new(self.instance().store.app.clone(), name.parse()?))
     }
 }
@@ -79,7 +85,11 @@ impl Followers {
         // The app decides who may ask.
         let is_named =
             |one: &Arc<Follower>| one.id.instance.store.app == name.app && one.id.key() == key;
-        Some(Past { follower: self.all().into_iter().find(is_named)?, time: time.parse().ok()? })
+        Some(Past {
+            follower: self.all().into_iter().find(is_named)?,
+            time: time.trim_end_matches(LAST).parse().ok()?,
+            is_last: time.ends_with(LAST),
+        })
     }
 
     /// The last state in each history of a site's `store`, as the office's copy. That of a deleted store is left out.
@@ -87,7 +97,7 @@ impl Followers {
         let desired = self.state.published();
         let last_state = |follower: Arc<Follower>| {
             let (last, Point { index, stamp }) = follower.with(|status| status.newest)?;
-            let past = Past { follower, time: last.end };
+            let past = Past { follower, time: last.end, is_last: true };
             let is_current = Epoch(stamp.epoch).incarnation()
                 >= desired.deletions().incarnation(past.instance());
             let log = (!last.is_snapshot).then_some((stamp.epoch, stamp.term, index));
@@ -118,8 +128,13 @@ impl Followers {
         let follower = &past.follower;
         let restored = async {
             let mut archive = self.archive(follower).await?;
-            let (run, index) = locate(&mut archive, past.time).await?;
-            self.restore(&follower.id, &mut archive, &run, index).await
+            let (run, index) = locate(&mut archive, past.time, past.is_last).await?;
+            let restored = self.restore(&follower.id, &mut archive, &run, index).await?;
+            if archive.is_sealing && archive.faults().is_unfit(&run) {
+                let damaged = restored.machine.damaged_extents(Arc::new(|| false)).await?;
+                ensure!(damaged.is_empty(), "the restored data differs from its checksums");
+            }
+            anyhow::Ok(restored)
         };
         let outcome = Box::pin(restored).await;
         if outcome.is_err() {
@@ -217,10 +232,10 @@ impl FollowerHost {
             // Other nodes may have changed their runs.
             archive.relist().await?;
         }
-        let (run, _) = locate(&mut archive, time).await?;
+        let (run, _) = locate(&mut archive, time, false).await?;
         let taken_ms = run.period().map_or(time, |period| period.to_ms.min(time));
         Ok(PastState {
-            name: Past { follower: Arc::clone(follower), time: taken_ms }.name()?,
+            name: Past { follower: Arc::clone(follower), time: taken_ms, is_last: false }.name()?,
             contract: follower.id.contract.clone(),
             taken_ms,
         })
@@ -249,8 +264,15 @@ async fn demand(follower: &Follower) {
 }
 
 /// The run that has the state at `time`, and the index of that state.
-async fn locate(archive: &mut Archive, time: u64) -> Result<(Run, u64)> {
-    let mut search = MomentSearch::new(archive.catalog(), time).map_err(explain)?;
+async fn locate(archive: &mut Archive, time: u64, is_last: bool) -> Result<(Run, u64)> {
+    // A change that does not fit must not hide the earlier ones in its segment.
+    let first = (archive.is_sealing && !is_last)
+        .then(|| archive.catalog().with_damage(archive.faults().damaged()).first_account(time));
+    let mut search = match first.map(|catalog| MomentSearch::new(&catalog, time)) {
+        Some(Ok(search)) => search,
+        _ => MomentSearch::new(archive.catalog(), time).map_err(explain)?,
+    };
+
     for name in search.segments() {
         search.visit(&archive.read(name).await?);
     }

@@ -166,7 +166,7 @@ impl FollowerHost {
             };
             from = segment.end().context("a segment contradicts itself")?;
 
-            let name = archive.write(run.id, segment, last.received).await?;
+            let name = archive.write(run.id, segment, last.received, last.seal).await?;
             if let Err(error) = archive.read(name).await {
                 archive.delete(&[name]).await?;
                 return Err(error);

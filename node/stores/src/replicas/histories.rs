@@ -216,7 +216,8 @@ impl ReplicaHost {
     ) -> Result<Option<NodeId>> {
         let mesh = self.state.mesh_started()?;
         let me = mesh.first(self.state.id());
-        let nodes: Vec<_> = announcers(&mesh.view(), &copy.instance).map(|node| node.id).collect();
+        let nodes: Vec<_> =
+            announcers(&self.state, &mesh.view(), &copy.instance).map(|node| node.id).collect();
         for node in nodes {
             if let Ok(Some(status)) = self.status_of(node, &copy.instance).await
                 && copy.aside.is_replaced_elsewhere(me, &status, replicas, known)

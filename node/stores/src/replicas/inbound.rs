@@ -13,6 +13,7 @@ use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::consensus::Standing;
 use wattle_mesh_core::stores::{LeaderSearch, Refusal, Sender, declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
@@ -68,24 +69,28 @@ impl ReplicaHost {
             Some(body) => body.collect(MAX_REQUEST).await?,
             None => payload,
         };
-        match wire::decode_large(&payload).map_err(invalid)? {
+        let request: Request = wire::decode_large(&payload).map_err(invalid)?;
+        let senders = request.senders();
+        let admitted =
+            |store, site| self.check_sender(senders, caller, StoreInstance { store, site });
+
+        match request {
             Request::Status(store, site) => {
-                let status = self.local_status(&StoreInstance { store, site }).await;
+                let status = self.local_status(&admitted(store, site)?).await;
                 wire::encode(&status).map(Reply::new).map_err(invalid)
             }
-            Request::Mend(store, site, question) => self
-                .answer_member(caller, &StoreInstance { store, site }, question)
-                .await
-                .map(Reply::new),
+            Request::Mend(store, site, question) => {
+                self.answer_member(caller, &admitted(store, site)?, question).await.map(Reply::new)
+            }
             Request::Holdings(store, site) => {
-                json_line(&self.holdings(&StoreInstance { store, site })).map(Reply::new)
+                json_line(&self.holdings(&admitted(store, site)?)).map(Reply::new)
             }
             Request::Parcel(id) => {
                 let (parcel, _mark) = self.state.parcels().take(caller, id).await?;
                 let Envelope { store, site, message } =
                     wire::decode_large(&parcel).map_err(invalid)?;
                 let mesh = self.state.mesh_started()?;
-                self.receive(mesh, caller, StoreInstance { store, site }, message).await;
+                self.receive(mesh, caller, admitted(store, site)?, message).await;
                 Ok(Reply::new(Bytes::new()))
             }
             Request::Messages(envelopes) => {
@@ -93,10 +98,16 @@ impl ReplicaHost {
                 let is_expected = envelopes.iter().any(Envelope::expects_response);
                 let response =
                     is_expected.then(|| self.transport.next_response(mesh.first(caller)));
+                let mut outcome = Ok(());
                 for Envelope { store, site, message } in envelopes {
-                    self.receive(mesh, caller, StoreInstance { store, site }, message).await;
+                    match admitted(store, site) {
+                        Ok(instance) => self.receive(mesh, caller, instance, message).await,
+                        Err(refusal) => outcome = Err(refusal),
+                    }
                 }
                 drop(permit);
+                outcome?;
+
                 let response = OptionFuture::from(response).await.flatten();
                 wire::encode(&response).map(Reply::new).map_err(invalid)
             }
@@ -126,6 +137,28 @@ impl ReplicaHost {
         let reply =
             transport::call(&self.state, node, request, LeaderSearch::STATUS_TIMEOUT).await?;
         wire::decode(&reply).map_err(invalid)
+    }
+
+    /// Returns `instance` if `caller` is a member of its group, or among `senders`.
+    fn check_sender(
+        &self,
+        senders: StoreSenders,
+        caller: NodeId,
+        instance: StoreInstance,
+    ) -> Result<StoreInstance, CallError> {
+        let from = self.state.mesh_started()?.first(caller);
+        let group = self.group(&instance);
+        if group.as_ref().is_some_and(|group| group.has_member(from)) {
+            return Ok(instance);
+        }
+
+        self.refresher.fresh_desired_state();
+        let checked = self.state.check_sender(senders, caller, &instance);
+        if let Some(group) = group.filter(|_| checked.is_err()) {
+            // It may be a former member that has not heard of its removal.
+            group.offer(Command::Probe(from));
+        }
+        checked.map(|()| instance)
     }
 
     async fn local_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {

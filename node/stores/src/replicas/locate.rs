@@ -108,6 +108,22 @@ impl ReplicaHost {
         }
     }
 
+    /// Forgets the leaders that may no longer hold their stores.
+    pub(super) fn forget_former_holders(&self) {
+        let all: Vec<_> =
+            lock(&self.locators.0).iter().map(|(id, it)| (id.clone(), Arc::clone(it))).collect();
+        for (store, locator) in all {
+            let Some(leader) = locator.search.borrow().leader() else { continue };
+            if self
+                .state
+                .own_instance(&store)
+                .is_some_and(|it| !self.state.may_hold(leader.node, &it))
+            {
+                locator.input(|search| search.handle_unreplicated(None));
+            }
+        }
+    }
+
     /// Forgets the leaders of deleted stores, so that calls need not look at the records.
     pub(super) fn forget_deleted_leaders(&self, desired: &DesiredState) {
         for store in desired.deletions().stores() {
@@ -230,8 +246,9 @@ impl ReplicaHost {
             locator.input(|search| search.handle_unreplicated(spec.node));
             return None;
         }
-        let others = announcers(&view, &instance).map(|node| node.id);
-        let nodes = others.chain(spec.node).chain([self.state.id()]);
+        let others = announcers(&self.state, &view, &instance).map(|node| node.id);
+        let founder = spec.node.filter(|node| self.state.may_hold(*node, &instance));
+        let nodes = others.chain(founder).chain([self.state.id()]);
         let nodes = nodes.filter(|node| !self.state.is_gone(*node)).collect();
         Some((instance, nodes))
     }

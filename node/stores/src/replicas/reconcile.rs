@@ -15,6 +15,7 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::stores::{FoundingWait, Sender, StoreFacts, Surroundings, declaration};
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, View, WallClock};
 use wattle_node_base::pace::Pace;
+use wattle_node_base::state::NodeState;
 use wattle_node_base::store_homes::home_in;
 
 use super::group::{Command, Group, name_of};
@@ -39,6 +40,7 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
         let has_all_apps = host.state.check_has_all_apps().is_ok();
         let (desired, view) = (host.refresher.fresh_desired_state(), mesh.view());
         host.forget_deleted_leaders(&desired);
+        host.forget_former_holders();
         let (has_strays, unfounded) =
             pace.run_throttled(|| host.step(&mesh, &desired, &view)).await;
         let is_pending = has_strays || !unfounded.is_empty();
@@ -85,12 +87,14 @@ pub(super) fn is_alive(node: &NodeView) -> bool {
 
 /// The other nodes of its site that announce a replica of `instance`.
 pub(super) fn announcers<'v>(
+    state: &'v NodeState,
     view: &'v View,
     instance: &'v StoreInstance,
 ) -> impl Iterator<Item = &'v NodeView> {
     view.others().filter(|node| {
         node.runs.components.contains_key(&instance.store)
             && instance.is_used_by(&node.about.labels)
+            && state.may_hold(node.id, instance)
     })
 }
 
@@ -169,7 +173,8 @@ impl ReplicaHost {
                 has_changed
             });
             if status.is_some_and(|status| status.state == ReplicaState::Leader) {
-                let nodes = announcers(view, &group.instance).filter(|node| is_alive(node));
+                let nodes =
+                    announcers(&self.state, view, &group.instance).filter(|node| is_alive(node));
                 for node in nodes.map(|node| mesh.first(node.id)).filter(|id| !members.contains(id))
                 {
                     group.offer(Command::Probe(node));
@@ -241,7 +246,8 @@ impl ReplicaHost {
             uptime: self.state.uptime(),
             has_heard: view.others().any(|node| node.connected && !node.about.version.is_empty())
                 || self.state.is_only_member(),
-            is_announced: announcers(view, &instance).any(|node| !self.state.is_gone(node.id)),
+            is_announced: announcers(&self.state, view, &instance)
+                .any(|node| !self.state.is_gone(node.id)),
         };
         let wall = WallClock::default().now();
         let founding = self.with_facts(desired, &instance, |facts| facts.founding(around, wall));

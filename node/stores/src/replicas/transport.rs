@@ -18,6 +18,7 @@ use wattle_contracts::consensus::{Body, Message, RaftKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreSite;
 use wattle_contracts::wire::WireError;
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_node_base::rpc::{self, Protocol};
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::state::ReplicaName;
@@ -58,6 +59,17 @@ pub(super) enum Request {
     Mend(ComponentId, Option<StoreSite>, Question),
     /// The reply is the node's `Holdings` of a store, as JSON. Needs Wattle 0.4.
     Holdings(ComponentId, Option<StoreSite>),
+}
+
+impl Request {
+    /// The nodes that may send it, besides the members of the store's group.
+    pub(super) fn senders(&self) -> StoreSenders {
+        match self {
+            Self::Messages(_) | Self::Parcel(_) => StoreSenders::Holders,
+            Self::Mend(..) => StoreSenders::Named,
+            Self::Status(..) | Self::Holdings(..) => StoreSenders::Members,
+        }
+    }
 }
 
 impl rpc::Request for Request {

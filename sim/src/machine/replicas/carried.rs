@@ -5,7 +5,7 @@ use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{CellName, ComponentId, Labels};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::bundles::Exchange;
-use wattle_mesh_core::stores::{declaration, may_serve};
+use wattle_mesh_core::stores::{Writers, declaration, may_serve};
 
 use crate::bundles::{store_position, their_vector};
 use crate::machine::{Cx, Machine};
@@ -19,6 +19,8 @@ pub(crate) struct StoreChanges {
     /// Number of writes in them.
     pub(crate) writes: u64,
     changes: Changes,
+    /// The labels of the node that has packed them.
+    source: Labels,
 }
 
 impl Machine {
@@ -48,21 +50,33 @@ impl Machine {
             let Some(data) = cx.disk.stores().merging(&store, false) else { continue };
             let (own, theirs) = (data.summary().vector, their_vector(exchange, &store.to_string()));
             let is_known = theirs.as_ref().is_some_and(|theirs| theirs.includes(&own));
-            if !is_known && packed.iter().all(|one| one.store != store) {
+            if !is_known
+                && self.is_writer(&store, self.me)
+                && packed.iter().all(|one| one.store != store)
+            {
                 let base = theirs.unwrap_or_default();
                 let (writes, changes) = (base.lacks(&own), data.changes(cx.rng.random(), base));
-                packed.extend(changes.map(|changes| StoreChanges { store, writes, changes }));
+                packed.extend(changes.map(|changes| StoreChanges {
+                    store,
+                    writes,
+                    changes,
+                    source: self.node.labels(self.me).clone(),
+                }));
             }
         }
     }
 
-    /// Merges changes into its replica. Returns false if it has none, or one that lacks their base.
+    /// Merges changes into its replica. Returns whether that has worked, and all its neighbours may get them from it.
     pub(crate) fn take_store(&mut self, carried: &StoreChanges, cx: &mut Cx<'_>) -> bool {
+        if !Writers::of(&self.desired, &carried.store).include(&carried.source) {
+            return false;
+        }
+
         let data = cx.disk.stores().merging(&carried.store, false);
         let is_merged = data.is_some_and(|data| data.merge(carried.changes.clone()).is_ok());
         self.spread_writes(cx);
         self.settle(cx);
-        is_merged
+        is_merged && self.is_writer(&carried.store, self.me)
     }
 
     /// The stores whose `on` and `per` select a node of the cell `peer`.

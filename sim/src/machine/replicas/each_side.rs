@@ -10,7 +10,7 @@ use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::merge::{Eligible, Exchange, Layout, Peers, Summary, Vector};
-use wattle_mesh_core::stores::{declaration, may_serve};
+use wattle_mesh_core::stores::{Writers, declaration, may_serve};
 use wattle_mesh_core::time::Time;
 
 use super::FrameBody;
@@ -58,6 +58,7 @@ impl Machine {
                 self.replicas.merging.remove(store);
                 self.changed = true;
             } else {
+                merging.peers.bar(&layout.barred);
                 merging.layout = layout;
                 self.advance_merging(&instance, cx);
             }
@@ -95,10 +96,17 @@ impl Machine {
 
     /// Increments a counter in the replica of `target`, if it has one, so that a stub's call gives it a write to merge.
     pub(in crate::machine) fn count_stub_call(&mut self, target: &ComponentId, cx: &mut Cx<'_>) {
-        if let Some(data) = cx.disk.stores().merging(target, false) {
+        if self.is_writer(target, self.me)
+            && let Some(data) = cx.disk.stores().merging(target, false)
+        {
             data.count(cx.rng.random(), cx.wall.0);
             self.spread_writes(cx);
         }
+    }
+
+    /// Whether `node` may change `store`.
+    pub(in crate::machine) fn is_writer(&self, store: &ComponentId, node: NodeId) -> bool {
+        Writers::of(&self.desired, store).include(self.node.labels(node))
     }
 
     /// Passes on the writes that requests may have made.
@@ -131,6 +139,7 @@ impl Machine {
                 (Some(Exchanged::Pulled(data.changes(cx.rng.random(), base).ok())), None)
             }
             Exchanged::Pulled(changes) => {
+                let changes = changes.filter(|_| !merging.layout.barred.contains(&from));
                 let is_merged = changes.is_some_and(|changes| data.merge(changes).is_ok());
                 let (own, theirs) = (data.summary().vector, merging.peers.summary(from));
                 (None, Some(is_merged && theirs.is_none_or(|it| own.includes(&it.vector))))
@@ -184,7 +193,15 @@ impl Machine {
         let replication = spec.replication.as_ref()?;
         let is_eligible = eligible.iter().any(|one| one.node == self.me);
         let layout = is_eligible.then(|| {
-            Layout::with_port_call(&instance.store, replication, self.me, &eligible, &reached)
+            let writers = Writers::of(&self.desired, &instance.store);
+            Layout::with_port_call(
+                &instance.store,
+                replication,
+                writers,
+                self.me,
+                &eligible,
+                &reached,
+            )
         })?;
         Some(Layout { has_holder: layout.has_holder || has_holder_across_gap, ..layout })
     }

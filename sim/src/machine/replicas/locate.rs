@@ -9,7 +9,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::Replica;
 use wattle_mesh_core::membership::NodeStatus;
-use wattle_mesh_core::stores::{AttemptFailure, Leader, LeaderSearch};
+use wattle_mesh_core::stores::{AttemptFailure, Leader, LeaderSearch, Writers};
 use wattle_mesh_core::time::Time;
 
 use super::FrameBody;
@@ -45,6 +45,8 @@ impl Machine {
         }
 
         let mut usable = self.announcers(&self.own_instance(store)?);
+        let writers = Writers::of(&self.desired, store);
+        usable.retain(|node| writers.let_pass(self.node.labels(*node), self.node.labels(self.me)));
         usable.retain(|node| {
             self.node.status(*node) == Some(NodeStatus::Alive) && self.node.is_reachable(*node)
         });

@@ -11,7 +11,7 @@ use wattle_contracts::provider::{
     BlobOperation, BlobReply, KeyValueReply, MigrationStatus, SqlError, SqlErrorKind, SqlOperation,
     SqlReply, SqlRequest,
 };
-use wattle_contracts::record::ProviderKind;
+use wattle_contracts::record::{Denial, ProviderKind};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{LaterQueue, LogName};
@@ -111,6 +111,32 @@ impl StoreServer {
         let data = self.data_of(provider).lock();
         let store = data.stores.iter().find(|((id, _), _)| id == provider);
         store.is_none_or(|(_, store)| store.is_write(request))
+    }
+
+    /// The refusal of a `call` from outside of the store's `writers`, unless it only reads.
+    pub(crate) fn refuse_write(
+        &self,
+        provider: &ComponentId,
+        call: &StoreCall,
+        denial: &Denial,
+    ) -> Option<StoreStep> {
+        let is_write = match &call.request {
+            StoreRequest::KeyValue(request) => request.operation.is_write(),
+            StoreRequest::Blob(request) => request.operation.is_write(),
+            StoreRequest::Sql(SqlRequest {
+                database,
+                operation: SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement),
+            }) => {
+                let alone = SqlRequest {
+                    database: database.clone(),
+                    operation: SqlOperation::Run(statement.clone()),
+                };
+                self.databases(provider).contains(database)
+                    && self.is_write(provider, &StoreRequest::Sql(alone))
+            }
+            StoreRequest::Sql(_) | StoreRequest::Migrate(_) => false,
+        };
+        is_write.then(|| respond(failure(call, &denial.to_string())))
     }
 
     fn data_of(&self, provider: &ComponentId) -> &DiskStores {

@@ -49,6 +49,39 @@ async fn keys(node: &TestNode) -> String {
 }
 
 #[tokio::test]
+async fn a_bundle_changes_a_store_only_if_it_comes_from_a_writer() {
+    let gap = Gap::new().await;
+    let declare = async |writers: &str| {
+        let app =
+            ManifestText::new("app = 'album'\n[provider.prices]\ncontract = 'wasi:keyvalue'\n")
+                .and("replicas = 'all'\nduring_partition = 'each-side'\n")
+                .and(writers);
+        gap.office.apply(&app.write(&gap.mesh, "app.toml").await).await.ok();
+    };
+    declare("").await;
+    once_served(&gap.office, &["kv", "put", PRICES, "apple", "1"]).await;
+    gap.trip().await;
+
+    // The ship has not heard of the setting, and so sends what a stolen node would.
+    declare("writers = { cell = 'hq' }").await;
+    once_served(&gap.ship, &["kv", "rm", PRICES, "apple"]).await;
+    bundle(&gap.ship, "sync", &gap.stick, &[]).await.ok();
+    let taken = format!("{:?}", bundle(&gap.office, "sync", &gap.stick, &[]).await);
+    assert!(taken.contains("rule: writers"), "{taken}");
+    gap.office.written("bundle-refused", |entry| entry["why"].to_string().contains(PRICES)).await;
+
+    once_served(&gap.office, &["kv", "put", PRICES, "pear", "1"]).await;
+    let (_, at_office) = gap.trip().await;
+    assert!(at_office.to_string().contains("`writers` lack (1)"), "{at_office}");
+    assert_eq!([keys(&gap.office).await, keys(&gap.ship).await], ["apple pear ", "pear "]);
+    assert!(gap.ship.verb(["kv", "put", PRICES, "fish", "1"]).await.refused().contains("writers"));
+
+    declare("").await;
+    gap.trip().await;
+    assert_eq!(keys(&gap.office).await, "pear ");
+}
+
+#[tokio::test]
 async fn each_side_stores_merge_despite_lost_and_cut_bundles_and_a_restored_node() {
     let mut gap = Gap::new().await;
     let key_value = "contract = \"wasi:keyvalue\"";

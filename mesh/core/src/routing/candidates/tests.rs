@@ -26,7 +26,7 @@ proptest! {
         tried in proptest::collection::vec((0..8u8).prop_map(node), 0..3),
     ) {
         let id = component();
-        let target = CallTarget { id: &id, provider: None, site: OwnSite::default() };
+        let target = CallTarget { id: &id, provider: None, site: OwnSite::default(), hosts: None };
         let chosen = chosen(target, &options, &tried, &nodes);
         let may_answer =
             |node: &&NodeFixture| node.is_reachable && node.serves.is_some() && !tried.contains(&node.id);
@@ -62,7 +62,7 @@ proptest! {
         own in prop::option::of(labels()),
     ) {
         let id = component();
-        let target = CallTarget { id: &id, provider: None, site: OwnSite::default() };
+        let target = CallTarget { id: &id, provider: None, site: OwnSite::default(), hosts: None };
         let answers = target.is_answered_here(&options, own.as_ref(), nodes.iter());
         let is_callable = target.is_callable(&options, own.as_ref(), nodes.iter());
         let is_chosen = !chosen(target, &options, &[], &nodes).unwrap_or_default().is_empty();
@@ -113,7 +113,8 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
         followers: None,
     };
     for (spec, serving) in [(stateless, vec![node(0), node(1)]), (store, vec![node(2)])] {
-        let target = CallTarget { id: &id, provider: Some(&spec), site: OwnSite::default() };
+        let target =
+            CallTarget { id: &id, provider: Some(&spec), site: OwnSite::default(), hosts: None };
         assert_eq!(chosen(target, &LinkOptions::ONCE, &[], &nodes), Ok(serving));
     }
 }

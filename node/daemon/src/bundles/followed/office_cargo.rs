@@ -152,6 +152,12 @@ impl Cargo for OfficeCopyCargo {
         })
     }
 
+    fn check_signer<'a>(&'a self, turn: &'a Turn, section: &'a Section, _: NodeId) -> Work<'a, ()> {
+        let checked = parse_name(&section.name)
+            .map_or(Ok(()), |instance| self.0.check_source(turn, &instance, section.node));
+        Box::pin(std::future::ready(checked))
+    }
+
     fn destination<'a>(&'a self, turn: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {
         let holder = newest(&turn.known.ours, &section.name, |node| self.0.is_reachable(node));
         work(std::future::ready(Ok(holder.map(|(node, _)| node))))

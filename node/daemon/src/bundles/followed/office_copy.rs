@@ -233,8 +233,15 @@ impl Renewal {
         let Preface { origin, reports } = preface;
         let id = records.id;
 
+        let previous = data.copies.current(&name).filter(|copy| copy.about.id != id);
         let mut warnings = Vec::new();
-        if let Some(previous) = data.copies.current(&name).filter(|copy| copy.about.id != id)
+        if let Some(previous) = &previous
+            && data.state.published().hardening().is_some()
+            && let Err(error) = previous.save_daily()
+        {
+            warnings.push(format!("the previous copy of {instance} was not saved: {error:#}"));
+        }
+        if let Some(previous) = previous
             && ((base.is_none() && !is_one_way)
                 || is_other_history(previous.about.origin.as_ref(), origin.as_ref()))
         {

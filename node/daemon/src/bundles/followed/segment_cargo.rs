@@ -11,6 +11,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::following::{Point, Progress, Purpose};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::Writers;
 use wattle_node_stores::followers::Holder;
 
 use super::{Carrier, Place};
@@ -93,7 +94,10 @@ impl SegmentCargo {
     fn may_send(&self, route: &Route, purpose: Purpose, instance: &StoreInstance) -> bool {
         let desired = self.0.data.refresher.fresh_desired_state();
         let Some(spec) = purpose.declaration(&desired, &instance.store) else { return false };
-        let has_store = |labels: &Labels| instance.is_used_by(labels) && carries(labels, &spec.on);
+        let writers = Writers::of(&desired, &instance.store);
+        let has_store = |labels: &Labels| {
+            instance.is_used_by(labels) && carries(labels, &spec.on) && writers.include(labels)
+        };
 
         // The office has its own replicas of a store that all sites share.
         let view = self.0.data.state.view().unwrap_or_default();
@@ -170,6 +174,12 @@ impl Cargo for SegmentCargo {
             };
             self.0.pack(turn, purpose, instance, place)
         })
+    }
+
+    fn check_signer<'a>(&'a self, turn: &'a Turn, section: &'a Section, _: NodeId) -> Work<'a, ()> {
+        let checked = parse_name(&section.name)
+            .map_or(Ok(()), |(_, instance)| self.0.check_source(turn, &instance, section.node));
+        Box::pin(std::future::ready(checked))
     }
 
     fn destination<'a>(&'a self, turn: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {

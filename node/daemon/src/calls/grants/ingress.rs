@@ -83,11 +83,11 @@ impl CallAuthorizer {
         let route = Arc::clone(&header.route);
         let mut outcome = self.decide(origin, &route);
         let (Err(denial), Some(mesh)) = (&outcome, self.state.mesh()) else {
-            return outcome.map_err(|denial| self.not_admitted(&route, &denial));
+            return outcome.map_err(|denial| self.not_admitted(origin, &route, &denial));
         };
         let Some(wait) = ingress::propagation_wait(denial, self.state.now(), header.time_left)
         else {
-            return Err(self.not_admitted(&route, denial));
+            return Err(self.not_admitted(origin, &route, denial));
         };
         let asked = Instant::now();
         let until = asked + mesh.timeout(origin, wait).min(header.time_left);
@@ -107,14 +107,18 @@ impl CallAuthorizer {
             }
         }
         header.time_left = header.time_left.saturating_sub(asked.elapsed());
-        outcome.map_err(|denial| self.not_admitted(&route, &denial))
+        outcome.map_err(|denial| self.not_admitted(origin, &route, &denial))
     }
 
     /// Counts and logs a call that is not admitted, and returns its error. A caller from another site retries at its own.
-    fn not_admitted(&self, route: &CallRoute, denial: &Denial) -> CallError {
+    fn not_admitted(&self, origin: NodeId, route: &CallRoute, denial: &Denial) -> CallError {
         let error = self.denied_route(End::In, route, denial);
         if denial.rule != Rule::Site {
             return error;
+        }
+
+        if self.state.published().hardening().is_some() {
+            self.note_denied(&route.source, Some(origin), &route.target.to_string(), &error);
         }
         CallError::new(ErrorKind::Unreachable, not_running(&route.target, self.state.id()))
     }
@@ -142,7 +146,7 @@ impl CallAuthorizer {
         let links: Arc<[(ContractId, ImportTarget)]> = match &route.source {
             Source::Component(caller) if ingress::is_websocket_command(route) => {
                 self.check_caller_identity(&desired, origin, caller)?;
-                ingress::check_site(&desired, caller, labels)?;
+                ingress::check_websocket_site(&desired, caller, labels)?;
                 Arc::default()
             }
             Source::Component(caller) => {
@@ -273,6 +277,10 @@ impl CallAuthorizer {
         request: &KeyValueRequest,
     ) -> Result<&'t ImportTarget, CallError> {
         let caller = component(&route.source)?;
+        if request.operation.is_write() {
+            self.authorize_write_ingress(authorized, route)?;
+        }
+
         let (contract, function, asked, bytes) = request.access();
         let desired = &authorized.desired;
         let mut links =
@@ -288,6 +296,17 @@ impl CallAuthorizer {
                 self.denied(End::In, &route.source, what, &denial)
             },
         )
+    }
+
+    /// Refuses an incoming write that the store's `writers` don't allow.
+    pub(in crate::calls) fn authorize_write_ingress(
+        &self,
+        authorized: &AuthorizedCall,
+        route: &CallRoute,
+    ) -> Result<(), CallError> {
+        let checked =
+            self.state.check_write(&authorized.desired, &route.target, Some(authorized.origin));
+        checked.map_err(|denial| self.denied_route(End::In, route, &denial))
     }
 
     /// Refuses an incoming call for something that its provider does not serve.

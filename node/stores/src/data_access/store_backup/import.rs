@@ -42,6 +42,7 @@ impl DataAccess {
     /// Executes an [`ImportRequest`]. An import that has begun to write continues if the operator disconnects.
     pub fn answer_import(&self, question: &Question) -> Result<BodyStream, CallError> {
         let store = self.served_store(&question.target)?;
+        self.state.check_writing_question(question)?;
         let request: ImportRequest = question.read()?;
         SqlRequest::check_name(&request.database).map_err(invalid)?;
         let operation = match request.step {

@@ -74,6 +74,7 @@ impl DataAccess {
     /// Executes a [`PointRequest`]. It continues if the operator disconnects.
     pub fn answer_point_request(&self, question: &Question) -> Result<BodyStream, CallError> {
         let store = self.restorable(&question.target)?;
+        self.state.check_writing_question(question)?;
         let request: PointRequest = question.read()?;
         let writes = matches!(request, PointRequest::Confirm { .. });
         let operation = if writes { "restore, confirm" } else { "restore, preview" };

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::restores::{PointCause, RestorePoint, Signer, may_have_served};
 use wattle_mesh_core::stores::{declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
@@ -51,6 +52,9 @@ impl DataAccess {
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
         Box::pin(async move {
             let point: RestorePoint = serde_json::from_slice(&about).map_err(invalid)?;
+            // The call's route may name another store.
+            self.state.check_sender(StoreSenders::Holders, from, &point.instance)?;
+
             let mesh = self.state.mesh_started()?;
             let keepers = self.keepers(mesh, &point.instance);
             let is_trusted =

@@ -1,0 +1,71 @@
+//! The nodes that may change a store. See `docs/internals/decisions/0085`.
+
+use wattle_contracts::id::{
+    CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, LocalName,
+};
+use wattle_contracts::record::{App, Denial, Hardening, Rule};
+
+use crate::desired_state::DesiredState;
+
+/// The `writers` of a store. Without the setting, every node is one.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Writers<'a>(pub Option<&'a LabelSelector>);
+
+impl<'a> Writers<'a> {
+    /// Those in the newest declaration of `store`, whichever version runs here. Otherwise a site that is held back would
+    /// acknowledge writes that nobody merges, and a reported failure could lift the restriction.
+    pub fn of(desired: &'a DesiredState, store: &ComponentId) -> Self {
+        let declared_in = |app: &'a App| app.providers.get(&store.name);
+        let newest = desired.update(&store.app).and_then(|update| declared_in(&update.declared));
+        let spec = newest.or_else(|| declared_in(desired.app(&store.app)?));
+        Self(spec.and_then(|spec| spec.writers.as_ref()))
+    }
+
+    /// Whether the store has the setting.
+    pub fn are_named(self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Whether a node with `labels` is one.
+    pub fn include(self, labels: &Labels) -> bool {
+        self.0.is_none_or(|writers| writers.matches(labels))
+    }
+
+    /// Checks that a node with `labels` may change the store.
+    pub fn check(self, labels: &Labels) -> Result<(), Denial> {
+        match self.0.filter(|writers| !writers.matches(labels)) {
+            None => Ok(()),
+            Some(writers) => Err(Denial::new(
+                Rule::Writers,
+                format!("only nodes with {writers} may change this store"),
+            )),
+        }
+    }
+
+    /// Whether a node with the labels `to` may merge or read the replica on one with the labels `from`.
+    ///
+    /// A merge takes a write that is left out for a deleted one, so whoever passes data on can change it.
+    pub fn let_pass(self, from: &Labels, to: &Labels) -> bool {
+        self.include(from)
+            || (!self.include(to) && from.get(CellName::LABEL) == to.get(CellName::LABEL))
+    }
+}
+
+/// Whether the provider `name` of `app` is a store that several sites share, and that one which is not central can hold, or
+/// change through a link, because it has no `writers`.
+pub fn is_open_to_sites(app: &App, name: &LocalName, hardening: &Hardening) -> bool {
+    let Some(spec) = app.providers.get(name) else { return false };
+    if !spec.kind.is_stateful()
+        || spec.writers.is_some()
+        || spec.per.as_deref() == Some(CellName::LABEL)
+    {
+        return false;
+    }
+
+    let is_central = |site: &String| hardening.central.iter().any(|one| one.as_str() == site);
+    let tiebreaker = spec.replication.as_ref().and_then(|it| it.tiebreaker.as_ref());
+    let links = app.links.iter().filter(|link| link.to == *name);
+    let callers = links.filter_map(|link| Some(&app.components.get(&link.from)?.on));
+    let mut selectors = callers.chain([&spec.on]).chain(tiebreaker);
+    selectors.any(|on| on.values(CellName::LABEL).is_none_or(|sites| !sites.iter().all(is_central)))
+}
