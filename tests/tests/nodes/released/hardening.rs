@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::path::PathBuf;
 
 use wattle_tests::command::Answer;
-use wattle_tests::manifest::ManifestText;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, paths};
 
@@ -72,7 +71,8 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
     ])
     .await;
     office.sees(&[&north, &south], PATIENCE).await;
-    office.apply(&ManifestText::new(MANIFEST).write(&mesh, "chain.toml").await).await.ok();
+    mesh.signed("clerk").await;
+    office.apply(&mesh.write("chain.toml", MANIFEST)).await.ok();
     office.verb(["sql", "chain/books", "CREATE TABLE sales (sale)"]).await.ok();
     let owner = Owner { key: mesh.admin(&office).await, sold: Cell::new(0) };
     owner.open(&north).await;
