@@ -89,6 +89,8 @@ struct Shop {
 struct Run {
     rng: Seeded,
     mutant: Option<Mutant>,
+    /// Whether the mesh is hardened once its first shops are open.
+    hardens: bool,
     /// The time on all wall clocks.
     wall: UnixMillis,
     machines: Vec<Machine>,
@@ -120,6 +122,7 @@ impl Run {
         Self {
             rng: Seeded::new(seed),
             mutant,
+            hardens: seed % 4 == 2 && mutant.is_none() && !REGRESSIONS.contains(&seed),
             wall: BEGINNING,
             machines: Vec::new(),
             descriptions: Descriptions::default(),
@@ -145,6 +148,9 @@ impl Run {
         self.deploy();
         for name in ["North", "0042", operator::SHIP] {
             self.open(name);
+        }
+        if self.hardens {
+            self.harden();
         }
         self.rounds(4);
 

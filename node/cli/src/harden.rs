@@ -22,6 +22,7 @@ const WHAT_STOPS: &str = "\
 Hardening can't be undone. These stop working:
   commands that read or change an app's data or messages without an operator's key, also on the node's own machine
   `wattle node backup` without a key, and access tokens without --at, except for metrics
+  at a site that is not central: publishing subjects that none of its components may, and passing on other sites' values
   labels that a node gives itself with --label; put them into its invitation
   nodes that are older than Wattle 0.4
   a rollback at one site that stops the others, unless that site is a pilot that you named
@@ -181,7 +182,7 @@ impl HardeningPlan {
             stores,
         );
         let components = section(
-            "These components serve all sites, and `on` lets them run outside the central ones:",
+            "These components serve all sites, and may run outside the central ones. Confine them with `on`, or at least apply their apps again:",
             components,
         );
         stores + &components

@@ -7,9 +7,9 @@ use rand::seq::IteratorRandom as _;
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::id::{CellName, ConfigName, LabelSelector, Labels, NodeId, SiteName};
 use wattle_contracts::record::{
-    App, AppVersion, DrainReport, OfflineSite, RebuildSource, RecordBody, RecordKey, Revocation,
-    Revoked, Site, SiteClosing, SiteHandover, SiteLine, SiteRebuild, SiteRecord, SiteValues,
-    StoreRebuild, UpdatePolicy, Upgrade,
+    App, AppVersion, DrainReport, Hardening, OfflineSite, RebuildSource, RecordBody, RecordKey,
+    Revocation, Revoked, Site, SiteClosing, SiteHandover, SiteLine, SiteRebuild, SiteRecord,
+    SiteValues, StoreRebuild, UpdatePolicy, Upgrade,
 };
 use wattle_mesh_core::homes::HomeDirectory;
 use wattle_mesh_core::offline::OfflineSites;
@@ -68,6 +68,12 @@ impl Run {
             roster.members_of(site).map(|(node, _)| self.number_of(node)).collect();
         members.sort_unstable();
         members
+    }
+
+    /// `mesh harden`.
+    pub(super) fn harden(&mut self) {
+        self.log.push("mesh harden".into());
+        self.declare(Hardening::key(), Hardening::new([office_cell()]).to_body());
     }
 
     /// `site add`, with the site's values and its first machines.

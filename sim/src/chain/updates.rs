@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use rand::Rng as _;
 use wattle_contracts::id::{
@@ -154,6 +155,9 @@ impl Machine {
 
     /// Gives the rollouts the records that they have not read.
     pub(super) fn read_verdicts(&mut self) {
+        let rights = Arc::new(self.rights().clone());
+        self.app.rollouts.handle_rights(&rights);
+
         let AppState { rollouts, read, .. } = &mut self.app;
         for record in self.records.iter() {
             if read.get(&record.key) != Some(&record.version)
