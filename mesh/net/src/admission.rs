@@ -270,12 +270,11 @@ impl AdmissionHandler {
         self.registry.check_expiry(&certificate, now)?;
         let rights = self.registry.rights();
         for certificate in [&hello.certificate, &certificate] {
-            if !rights.bound_labels_by(certificate).may_connect_as(&hello.cell) {
-                let rejection = if rights.is_hardened() {
-                    PeerRejection::UnboundCell
-                } else {
-                    PeerRejection::Cell
-                };
+            let bound = rights.bound_labels_by(certificate);
+            if !bound.may_connect_as(&hello.cell) {
+                let has_site = bound.labels().contains_key(CellName::LABEL);
+                let rejection =
+                    if has_site { PeerRejection::Cell } else { PeerRejection::UnboundCell };
                 return Err(rejection(hello.cell.clone()));
             }
         }

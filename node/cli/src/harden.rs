@@ -22,11 +22,15 @@ const WHAT_STOPS: &str = "\
 Hardening can't be undone. These stop working:
   commands that read or change an app's data or messages without an operator's key, also on the node's own machine
   `wattle node backup` without a key, and access tokens without --at, except for metrics
-  at a site that is not central: publishing subjects that none of its components may, and passing on other sites' values
+  a site's messages whose subject none of its components may publish, also those that wait now (see: wattle message outbox)
+  calls and values that pass through a third site, unless that is central
   labels that a node gives itself with --label; put them into its invitation
   nodes that are older than Wattle 0.4
   a rollback at one site that stops the others, unless that site is a pilot that you named
 ";
+
+/// The risk of a mesh whose office has no label `cell`.
+pub(crate) const DEFAULT_IS_CENTRAL: &str = "the site `default` is central, so any invitation without the label `cell` admits a central node";
 
 #[derive(Args)]
 pub(super) struct Harden {
@@ -85,6 +89,7 @@ pub(super) async fn harden_new(client: &Client, signer: &SigningKey) -> Result<(
          change: wattle mesh harden"
     );
     plan.check()?;
+    eprint!("{}", plan.exposure());
     plan.sign(client, signer).await
 }
 
@@ -185,7 +190,11 @@ impl HardeningPlan {
             "These components serve all sites, and may run outside the central ones. Confine them with `on`, or at least apply their apps again:",
             components,
         );
-        stores + &components
+        let mut text = stores + &components;
+        if self.settings.central.contains(&CellName::default()) {
+            let _ = writeln!(text, "warning: {DEFAULT_IS_CENTRAL}");
+        }
+        text
     }
 
     fn summary(&self) -> String {

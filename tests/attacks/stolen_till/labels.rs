@@ -1,7 +1,11 @@
 //! The labels, the site and the version that a member states of itself.
 
-use wattle_contracts::record::Hardening;
+use wattle_contracts::control::RecordMessage;
+use wattle_contracts::record::{
+    Hardening, Hlc, Record, RecordBody, RecordKey, Revocation, Revoked,
+};
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
+use wattle_mesh_net::WallClock;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use super::Chain;
@@ -22,13 +26,17 @@ async fn a_member_gains_nothing_by_what_it_states_of_itself() {
         holds(said.contains("claims zone=cards, which does not count"), said)
     })
     .await;
-    // A change of the settings confirms nothing.
+    // Neither command binds it in passing.
+    chain.as_admin(office, &["site", "confirm", "west", "--yes"]).await.ok();
     chain.as_admin(office, &["mesh", "harden", "--stop-after", "2", "--yes"]).await.ok();
     let labels = async || office.nodes().await.get(&claims.id()).unwrap().labels.clone();
     let bound = [("cell".into(), "west".into()), ("role".into(), "till".into())];
     assert_eq!(labels().await, bound.into());
 
-    chain.as_admin(office, &["site", "confirm", "west", "--yes"]).await.ok();
+    chain
+        .as_admin(office, &["site", "confirm", "west", "--yes", "--labels-of", &claims.id()])
+        .await
+        .ok();
     eventually("a confirmed label counts", PATIENCE, async || {
         let labels = labels().await;
         holds(labels.contains_key("zone") && labels["role"] == "till", labels)
@@ -49,9 +57,30 @@ async fn a_member_gains_nothing_by_what_it_states_of_itself() {
         holds(listed.is_some_and(|one| one["reads"] == RELEASE_0_4), &nodes)
     })
     .await;
+}
 
-    let central = Hardening::new(["north".parse().unwrap()]).to_body();
-    let context = chain.liar.mesh.causal_context(Hardening::key()).await.unwrap();
-    let forged = context.sign(&chain.liar.key, Hardening::key(), central).unwrap();
-    chain.liar.mesh.rights().check(&forged).unwrap_err();
+#[tokio::test]
+async fn a_member_signs_no_record_of_an_operator() {
+    let chain = Chain::start().await;
+    let Chain { office, south, liar, .. } = &chain;
+    let mut binding = liar.mesh.rights().binding_to_change(liar.mesh.node_id());
+    binding.labels.insert("zone".into(), "cards".into());
+    let revoked = Revoked::Node(south.id().parse().unwrap());
+    let revocation = Revocation { reason: String::new(), retained: [].into() };
+
+    for (key, body) in [
+        (Hardening::key(), Hardening::new(["north".parse().unwrap()]).to_body()),
+        (binding.key(), binding.to_body()),
+        (RecordKey::Revocation(revoked), RecordBody::Revocation(revocation)),
+        ("app/chain".parse().unwrap(), RecordBody::Tombstone),
+    ] {
+        let at = Hlc { millis: WallClock::default().now().0, counter: 0 };
+        let current = vec![Record::sign(&liar.key, key.clone(), at, body).unwrap()];
+        let message = RecordMessage::Push { current, lost: Vec::new() };
+        liar.mesh.send_record_message(office.id().parse().unwrap(), message);
+
+        let key = key.to_string();
+        office.written("record-refused", |entry| entry["why"].to_string().contains(&key)).await;
+        assert_ne!(office.api(&format!("/v1/history/{key}")).await["current"]["writer"], liar.id());
+    }
 }

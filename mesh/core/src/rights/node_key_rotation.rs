@@ -41,11 +41,12 @@ impl Rights {
     /// The original id of a node, under which its data and its sent and received messages are
     /// tracked.
     pub fn first(&self, node: NodeId) -> NodeId {
-        let before = |node: &NodeId| self.predecessors.get(node).copied();
-        std::iter::successors(Some(node), before)
-            .take(MAX_CHAINED_ROTATIONS + 1)
-            .last()
-            .unwrap_or(node)
+        let formers = || self.before(node).map(|(former, _)| former);
+        let Some(earliest) = formers().last() else { return node };
+
+        // A member can rotate an unknown key to its own, and must not shed its binding that way.
+        let keys = std::iter::once(node).chain(formers());
+        keys.filter(|key| self.admitted.contains_key(key)).last().unwrap_or(earliest)
     }
 
     /// Whether the node that has or had this key has a membership record.

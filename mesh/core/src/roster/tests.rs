@@ -5,12 +5,12 @@ use proptest::prelude::*;
 use wattle_contracts::id::{InviteKey, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    CellMember, DrainReport, Hardening, Hlc, MemberBinding, MembershipRecord, Revocation, Revoked,
-    SiteHandover, Summary,
+    CellMember, DrainReport, Hardening, Hlc, MemberBinding, MembershipRecord,
+    NodeKeyRotationRecord, Revocation, Revoked, SiteHandover, Summary,
 };
 use wattle_contracts::trust::{
     Delegation, DelegationBody, Invitation, InvitationBody, Invited, KeyRotationChain,
-    NodeCertificate,
+    NodeCertificate, NodeKeyRotation,
 };
 
 use super::closing::{ClosingFacts, ClosingMember, ClosingStep, DrainProgress};
@@ -329,4 +329,17 @@ fn a_confirmed_move_ends_the_admission_to_the_former_site_until_the_member_retur
     binding.move_between(&cell("west"), &cell("north"));
     binding.move_between(&cell("north"), &cell("south"));
     assert_eq!(sites_of(&binding), [true, true, true]);
+}
+
+#[test]
+fn a_member_keeps_its_binding_if_it_rotates_an_unknown_key_to_its_own() {
+    let mut records = vec![admission(2, 40, &[("cell", "north")])];
+    records.push(move_south(&records, AUTHORITY, 2));
+
+    let retained = BTreeSet::new();
+    let rotation = NodeKeyRotation::sign(mesh(), &key(9), &key(2), NOW, &retained).unwrap();
+    let body = RecordBody::NodeKeyRotation(Box::new(NodeKeyRotationRecord { rotation, retained }));
+    records.push(sign(2, RecordKey::NodeKeyRotation(node(9)), body));
+
+    assert_eq!(rights(&records).site_of(node(2)), Some(cell("south")));
 }

@@ -23,6 +23,7 @@ use crate::invite;
 use crate::node_args::socket_of;
 use crate::output::print;
 use crate::settings::{self, FILE, InEffect};
+use crate::site::fetch_roster;
 use crate::user_keys::UserKeys;
 
 /// The default HTTP ports. The first free one is used.
@@ -126,10 +127,6 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             "the node runs, but its mesh was not created here; to harden it: wattle mesh harden",
         )?;
         harden_new(&client, authority.key()).await?;
-        eprintln!(
-            "the mesh is hardened, so a machine has only the labels of its invitation: wattle \
-             invite --labels cell=SITE"
-        );
     }
     // Leaving a flag out does not remove its setting.
     let has_flags = complete.settings.told(&complete.known).next().is_some();
@@ -138,7 +135,8 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
     if has_flags && !kept.is_empty() {
         eprintln!("it also uses the remembered {}; `--NAME=off` removes one", kept.join(", "));
     }
-    print(&report(&nodes, &admission, &background, &data)?)?;
+    let is_hardened = fetch_roster(&client).await.is_ok_and(|roster| roster.hardening.is_some());
+    print(&report(&nodes, &admission, &background, &data, is_hardened)?)?;
     if admission.invited_to.is_some() { joining::check_way_out(&nodes) } else { Ok(()) }
 }
 
@@ -272,6 +270,7 @@ fn report(
     admission: &Admission,
     background: &Background,
     data: &Path,
+    is_hardened: bool,
 ) -> Result<String> {
     let own = nodes.nodes.iter().find(|node| node.is_self);
     let own = own.context("the node's response does not identify the node")?;
@@ -299,6 +298,14 @@ fn report(
             path.display()
         ));
     }
+    if is_hardened {
+        text.push_str(
+            "\nthe mesh is hardened, so a machine has only the labels of its invitation; to add one: \
+             wattle invite --labels cell=SITE\n",
+        );
+        return Ok(text);
+    }
+
     let token = invite::for_one_node(authority, invite::addresses(own))?;
     text.push_str(&format!(
         "\nto add another machine, run this there (it works once, within 7 days; for one more: wattle invite):\n\n  \

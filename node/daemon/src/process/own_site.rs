@@ -233,7 +233,15 @@ impl SiteMover {
     fn binding(&self) -> Option<MemberBinding> {
         let certificate = self.mesh.certificate(self.state.id())?;
         let rights = self.mesh.rights();
-        rights.binding(self.state.id()).filter(|it| it.applies_to(&certificate)).cloned()
+        let applies = |it: &&MemberBinding| it.applies_to(&certificate);
+        let first = rights.first(self.state.id());
+        let confirmed = rights.hardening().and_then(|it| it.confirmed_of(first)).filter(applies);
+
+        let mut binding = rights.binding(first).filter(applies).or(confirmed)?.clone();
+        for (key, value) in confirmed.iter().flat_map(|it| &it.labels) {
+            binding.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+        Some(binding)
     }
 
     fn target(&self, binding: Option<&MemberBinding>) -> CellName {
