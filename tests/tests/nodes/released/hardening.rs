@@ -88,9 +88,10 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
     owner.open(&south).await;
     announced(&office, &south).await;
     assert!(office.verb(["doctor"]).await.stdout.contains("wattle mesh harden"));
-    let listed = owner.run(&office, &["mesh", "harden"]).await.refused();
+    let listed = owner.run(&office, &["mesh", "harden"]).await;
+    assert_eq!(listed.code, Some(1));
     for part in ["operator's key", "cell=south", "no `writers`", "chain/books", "--yes"] {
-        assert!(listed.contains(part), "{part}: {listed}");
+        assert!(listed.stderr.contains(part), "{part}: {listed:#?}");
     }
 
     // One shop is switched off meanwhile, and no sale of the other may fail.
