@@ -97,8 +97,9 @@ impl DataUse<'_> {
         rights: &Rights,
         desired: &DesiredState,
     ) -> bool {
-        // The nodes of a central site hold messages, logs and copies of all the others.
-        let is_central = rights.hardening().is_some_and(|it| it.central.contains(here));
+        // The nodes of a central site hold messages, logs and copies of all the others. Only a hardened mesh says which
+        // sites those are.
+        let is_central = rights.hardening().is_none_or(|it| it.central.contains(here));
         let app = desired.app(app);
         let store = |name: &LocalName| app.and_then(|app| app.providers.get(name));
 

@@ -60,6 +60,12 @@ impl Accept {
             bail!("this invitation is for a node, not for an operator: wattle up --invite TOKEN");
         };
         let site = token.invitation.body.operator_site();
+        if site.is_some() && self.out.is_none() && self.node.data_folder().is_some() {
+            bail!(
+                "anybody at this machine could use a key in its data folder: keep yours elsewhere, such as \
+                 on a stick (--out FILE), and pass it to commands with --operator-key"
+            );
+        }
 
         // Save the key before the invitation is used, because it can't be used twice.
         let (out, is_new) = self.key_file()?;

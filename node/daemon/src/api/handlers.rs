@@ -262,7 +262,7 @@ async fn apply(
         Ok(Json(request)) => request,
         Err(error) => return failure(error.status(), error.body_text()),
     };
-    match deployer.apply(&signer, &request, |app| caller.covers(app)).await {
+    match deployer.apply(&signer, &request, |app| caller.has_role(|role| role.covers(app))).await {
         Ok((app, mut notes)) => {
             notes.extend(deployer.overrides_of(&app));
             // A draft is not signed yet, and connecting to its backends uses the app's secrets.
@@ -303,9 +303,13 @@ async fn changes(
 ) -> Response {
     match key.parse::<RecordKey>() {
         // Even a sealed secret is hidden from viewers.
-        Ok(RecordKey::Secret(about)) if !caller.covers(&about.component.app) => {
+        Ok(RecordKey::Secret(about))
+            if state
+                .authorize(caller.requester(), &about.component.app, &DataUse::AnySite)
+                .is_err() =>
+        {
             let why =
-                format!("this token does not belong to a deployer of `{}`", about.component.app);
+                format!("this needs the key or token of a deployer of `{}`", about.component.app);
             failure(StatusCode::FORBIDDEN, why)
         }
         Ok(key) => {

@@ -16,6 +16,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::Group;
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::operators::DataUse;
+use wattle_mesh_core::rights::Role;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::{
     ApiError, Covered, OutboxChange, OutboxChangeRequest, OutboxHolder, OutboxReply, ParkedQuery,
@@ -90,11 +91,19 @@ async fn outbox(
 }
 
 async fn parked(
+    State(state): State<Arc<NodeState>>,
     State(outbox): State<OutboxAdmin>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
     match outbox.parked(&ParkedQuery::default(), usize::MAX).await {
-        Ok(Covered { answer: ParkedReply { messages, omitted }, unread_stores }) => {
+        Ok(Covered { answer: ParkedReply { mut messages, omitted }, unread_stores }) => {
+            // A viewer sees the list for all sites, but the operator of one site must not.
+            if !caller.has_role(|role| !matches!(role, Role::SiteOperator { .. })) {
+                messages.retain(|one| {
+                    state.authorize(caller.requester(), &one.group.app, &DataUse::ReadNode).is_ok()
+                });
+            }
+
             let messages = messages.into_iter().map(|one| caller.filter_parked(one)).collect();
             Json(Covered { answer: ParkedReply { messages, omitted }, unread_stores })
                 .into_response()
