@@ -76,7 +76,11 @@ impl Machine {
         let is_merged = data.is_some_and(|data| data.merge(carried.changes.clone()).is_ok());
         self.spread_writes(cx);
         self.settle(cx);
-        is_merged && self.is_writer(&carried.store, self.me)
+
+        let is_writer = |node| self.is_writer(&carried.store, node);
+        let has_writer =
+            self.node.everybody().any(|node| self.node.is_near(node) && is_writer(node));
+        is_merged && (is_writer(self.me) || !has_writer)
     }
 
     /// The stores whose `on` and `per` select a node of the cell `peer`.
