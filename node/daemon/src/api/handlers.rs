@@ -304,9 +304,10 @@ async fn changes(
     match key.parse::<RecordKey>() {
         // Even a sealed secret is hidden from viewers.
         Ok(RecordKey::Secret(about))
-            if state
-                .authorize(caller.requester(), &about.component.app, &DataUse::AnySite)
-                .is_err() =>
+            if caller.is_viewer()
+                || state
+                    .authorize(caller.requester(), &about.component.app, &DataUse::AnySite)
+                    .is_err() =>
         {
             let why =
                 format!("this needs the key or token of a deployer of `{}`", about.component.app);
