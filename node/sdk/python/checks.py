@@ -144,6 +144,7 @@ def scheduling() -> None:
 
 def sending() -> None:
     assert messages.origin() is None
+    assert messages.origin_app() is None
     with fails("no-message"):
         messages.reject("no message")
     with fails("not-found"), sql.Database().transaction():

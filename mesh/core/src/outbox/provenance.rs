@@ -82,7 +82,7 @@ pub enum OriginRefusal {
     /// No grant covers it.
     #[error(
         "no app lets node {} publish `{subject}` to this subscriber. Grant the subject to a component that may run there, \
-         or publish at a central site: see `wattle help message-origins` (rule: subject)",
+         or publish at a central site (rule: subject)",
         node.short()
     )]
     Subject {
@@ -103,8 +103,8 @@ pub enum OriginRefusal {
     },
     /// Its id or its bookmark could make real messages look like duplicates.
     #[error(
-        "its id belongs to another node than {}, or to a database that this one may not serve: see \
-         `wattle help message-origins` (rule: speaker)",
+        "its id belongs to another node than {}, or to a database that may not be there. If the database has moved, \
+         its new home sends the message: drop this copy (rule: speaker)",
         .0.short()
     )]
     Id(NodeId),

@@ -96,6 +96,12 @@ def origin() -> str | None:
     return site
 
 
+def origin_app() -> str | None:
+    """The app through whose provider the message that is being handled was published, if that is known."""
+    app: str | None = _delivery.origin_app()
+    return app
+
+
 def reject(reason: object) -> NoReturn:
     """Fails the message for good, even if the handler catches the exception. A durable message is parked at once."""
     call(_delivery.reject, str(reason))

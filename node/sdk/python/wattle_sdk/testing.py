@@ -51,6 +51,11 @@ def sent() -> list[tuple[str, Message]]:
     return [(one.site, _lift(one.message)) for one in taken]
 
 
+def set_origin_app(app: str) -> None:
+    """Sets the app from which the messages of `deliver` come."""
+    state.origin_app = app
+
+
 def deliver(handler: Callable[[Message], None], message: Message, origin: str) -> Outcome:
     """Passes a message from the site `origin` to a handler.
 

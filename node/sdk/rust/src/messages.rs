@@ -93,6 +93,11 @@ pub fn origin() -> Option<String> {
     crate::backend::outbox::origin()
 }
 
+/// The app through whose provider the message that is being handled was published, if that is known.
+pub fn origin_app() -> Option<String> {
+    crate::backend::outbox::origin_app()
+}
+
 /// Fails the message that is being handled for good, whatever the handler returns. A durable message is parked at once.
 ///
 /// It always returns an error, as in `message.json().or_else(messages::reject)?`.

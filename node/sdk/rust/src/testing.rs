@@ -89,6 +89,11 @@ pub fn sent() -> Vec<(String, Message)> {
     })
 }
 
+/// Sets the app from which the messages of `deliver` come.
+pub fn set_origin_app(app: &str) {
+    with(|state| state.outbox.origin_app = Some(app.into()));
+}
+
 /// Passes a message from the site `origin` to a handler. The outcome is `Handled`, `Parked` after a rejection, or
 /// `Waiting` after any other error. If the message is one of [`sent`], its sender sees that outcome too. If it has
 /// expired, the handler is not called.

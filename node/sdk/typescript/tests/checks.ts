@@ -141,6 +141,7 @@ export const checks = {
 
   sending() {
     equal(delivery.origin(), undefined);
+    equal(delivery.originApp(), undefined);
     fails("no-message", () => delivery.reject("no message"));
     let abandoned = { publisher: "", sequence: 0n };
     fails("not-found", () =>

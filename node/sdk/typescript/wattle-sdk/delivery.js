@@ -9,6 +9,11 @@ export function origin() {
   return host.origin();
 }
 
+/** The app through whose provider the message was published, if that is known. */
+export function originApp() {
+  return host.originApp();
+}
+
 /**
  * Fails the message for good, even if the handler catches the exception. A durable message is parked at once.
  * @param {unknown} reason

@@ -39,6 +39,11 @@ export function useOutbox() {
   state.hasOutbox = true;
 }
 
+/** Sets the app from which the messages of `deliver` come. */
+export function setOriginApp(/** @type {string} */ app) {
+  state.originApp = app;
+}
+
 /** Takes the messages that were published since the last call. */
 export function published() {
   return state.published.splice(0);

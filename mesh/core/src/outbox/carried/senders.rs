@@ -55,13 +55,17 @@ impl Outbox {
         let group = answered.or_else(|| holding.name.split_once(' ')?.0.parse().ok());
         group.is_some_and(|group| {
             // No record says where a removed group was. An answer settles no message.
-            router.is_behind(site, &group).unwrap_or_else(|| is_answer || self.has_crossed(&group))
+            router
+                .is_behind(site, &group)
+                .unwrap_or_else(|| is_answer || !self.holds_unpacked(&group))
         })
     }
 
-    fn has_crossed(&self, group: &Group) -> bool {
-        let mut queues = self.carried.crossings.keys().chain(self.carried.withdrawn.keys());
-        queues.any(|key| key.group == *group)
+    /// Whether `group` has messages that were never meant for any bundle.
+    fn holds_unpacked(&self, group: &Group) -> bool {
+        self.included_queues(group).any(|(key, queue)| {
+            queue.accounts().next().is_some() && !self.carried.crossings.contains_key(key)
+        })
     }
 }
 

@@ -237,7 +237,9 @@ fn a_moved_node_still_delivers_the_messages_of_its_former_site() {
 #[test]
 fn a_bundle_confirms_only_messages_for_its_own_site() {
     let office = Receiver::new(0, &hardened());
-    let outbox = Outbox::new(Config::default(), 1, [], []);
+    let mut outbox = Outbox::new(Config::default(), 1, [], []);
+    let removed = ["chain/removed".parse().unwrap()].into();
+    outbox.publish(Default::default(), &"a".parse().unwrap(), 1, &removed, None).unwrap();
     let believes = |name: String| {
         let holding =
             Holding { kind: CargoKind::MESSAGES, node: node(1), name, position: Vec::new() };

@@ -70,6 +70,10 @@ def origin() -> str | None:
     return None if state.handling is None else str(state.handling.origin)
 
 
+def origin_app() -> str | None:
+    return None if state.handling is None else state.origin_app
+
+
 def reject(reason: str) -> None:
     if state.handling is None:
         raise Error("no-message", "no message is being handled: call the handler with `testing.deliver`")

@@ -30,6 +30,7 @@ class State:
         self.outbox = Tables([], {})
         self.draft: Tables | None = None  # the outbox as the open transaction sees it
         self.handling: SimpleNamespace | None = None
+        self.origin_app: str | None = None
         self.has_outbox = False
         self.sequence = 0
         self.now_ms = 0

@@ -17,6 +17,7 @@ pub(crate) struct Outbox {
     pub(super) draft: Option<Tables>,
     /// The message that is being handled.
     pub(crate) handling: Option<Handling>,
+    pub(crate) origin_app: Option<String>,
 }
 
 #[derive(Default, Clone)]
@@ -130,6 +131,10 @@ pub(crate) fn cancel(key: &str) -> Result<bool> {
 
 pub(crate) fn origin() -> Option<String> {
     with(|state| Some(state.outbox.handling.as_ref()?.origin.clone()))
+}
+
+pub(crate) fn origin_app() -> Option<String> {
+    with(|state| state.outbox.handling.as_ref().and(state.outbox.origin_app.clone()))
 }
 
 pub(crate) fn reject(reason: &str) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-pub(crate) use delivery::origin;
+pub(crate) use delivery::{origin, origin_app};
 
 use self::wattle::messaging::{delivery, outbox};
 use crate::messages::{Destination, MessageId, NO_MESSAGE, Outcome, Time};

@@ -159,6 +159,7 @@ fn scheduling() -> Result<()> {
 
 fn sending() -> Result<()> {
     assert_eq!(messages::origin(), None);
+    assert_eq!(messages::origin_app(), None);
     fails(messages::reject::<()>("no message"), ErrorKind::Invalid);
     let transaction = sql::open("default")?.begin()?;
     let abandoned = messages::send("default", "checks.site", messages::json(&"abandoned")?)?;

@@ -15,6 +15,7 @@ class State {
   /** @type {Tables} */ outbox = { sent: [], scheduled: [] };
   /** @type {Tables | undefined} The outbox as the open transaction sees it. */ draft;
   /** @type {{ origin: string, rejection?: string } | undefined} */ handling;
+  /** @type {string | undefined} */ originApp;
   hasOutbox = false;
   sequence = 0n;
   now = 0;

@@ -1,1 +1,1 @@
-export { origin, reject } from "wattle:messaging/delivery@0.2.0";
+export { origin, originApp, reject } from "wattle:messaging/delivery@0.2.0";
