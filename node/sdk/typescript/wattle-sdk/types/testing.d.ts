@@ -16,6 +16,8 @@ export declare function setSecret(name: string, value: string | Uint8Array): voi
 export declare function advance(ms: number): void;
 /** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. `#wattle/outbox` needs it. */
 export declare function useOutbox(): void;
+/** Sets the app from which the messages of `deliver` come. */
+export declare function setOriginApp(/** @type {string} */ app: string): void;
 /** Takes the messages that were published since the last call. */
 export declare function published(): import("./handlers.js").Message[];
 /** Takes the messages that were sent to one site since the last call, each with that site. */

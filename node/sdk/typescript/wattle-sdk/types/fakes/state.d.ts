@@ -22,6 +22,7 @@ declare class State {
         origin: string;
         rejection?: string;
     } | undefined;
+    /** @type {string | undefined} */ originApp: string | undefined;
     hasOutbox: boolean;
     sequence: bigint;
     now: number;
