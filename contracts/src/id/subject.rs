@@ -83,7 +83,11 @@ impl SubjectPattern {
         let longest = if self.0.ends_with('>') { MAX_TOKENS } else { shortest };
         (shortest..=longest).all(|length| {
             let tokens = || self.0.split('.').chain(std::iter::repeat("*")).take(length);
-            others.clone().into_iter().any(|other| other.matches_tokens(tokens()))
+            others.clone().into_iter().any(|other| {
+                let mut pairs = other.0.split('.').zip(tokens());
+                other.matches_tokens(tokens())
+                    && pairs.all(|(theirs, own)| theirs != SITE || own == SITE)
+            })
         })
     }
 

@@ -111,7 +111,7 @@ pub use self::single::{HeldMessage, MessageError, MessageState};
 pub use self::space::{Full, PublishedThrough, is_within_share};
 use self::space::{Held, Space};
 pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
-pub use self::stranded::receiver_warnings;
+pub use self::stranded::{grant_warning, receiver_warnings};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 pub use self::transactional::OutboxWriter;
 pub use self::unfit::{MAX_DELIVERED_BODY, Unfit};

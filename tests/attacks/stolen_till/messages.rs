@@ -28,7 +28,12 @@ uses = ["books", "prices"]
 wasm = "dispatcher.wasm"
 on = { role = "till", cell = ["north", "south"] }
 per = "cell"
-uses = ["shop", "sales"]
+uses = ["shop", "sales", "lanes"]
+
+[component.lane]
+wasm = "dispatcher.wasm"
+on = { cell = "hq" }
+per = "cell"
 
 [component.auditor]
 wasm = "dispatcher.wasm"
@@ -47,6 +52,10 @@ per = "cell"
 contract = "wattle:messaging"
 subjects = ["prices.>", "audits"]
 
+[provider.lanes]
+contract = "wattle:messaging"
+subjects = ["lanes"]
+
 [provider.sales]
 contract = "wattle:messaging"
 subjects = ["sales.{site}"]
@@ -61,6 +70,11 @@ inbox = "books"
 component = "auditor"
 subjects = ["audits"]
 group = "audits"
+
+[[subscribe]]
+component = "lane"
+subjects = ["lanes"]
+group = "lanes"
 "#;
 
 /// The body of a message whose handler notes `what`, with the site that it is told.
@@ -70,7 +84,9 @@ fn note(what: &str) -> String {
 
 async fn apply(chain: &Chain, text: &str) -> Answer {
     let file = ManifestText::new(text).write(&chain.mesh, "app.toml").await;
-    chain.as_admin(&chain.office, &["apply", file.to_str().unwrap(), "--at-once"]).await
+    chain
+        .as_admin(&chain.office, &["apply", file.to_str().unwrap(), "--at-once", "--wait", "0"])
+        .await
 }
 
 /// Runs a script until its result or its error contains `expected`.
@@ -171,7 +187,7 @@ async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
     // Live messages and requests, in the form of each version, and as if they were relayed from south.
     let live = LiveMessage { subject: "sales.south".parse().unwrap(), body: forged() };
     let live = wire::encode(&live).unwrap();
-    for function in ["handle-live", "handle-live@chain", "handle-request", "handle-request@"] {
+    for function in ["handle-live", "handle-live!@chain", "handle-request", "handle-request!"] {
         assert_eq!(rule(call(function, live.clone(), None).await), "subject");
         let relay =
             Relay { to: office.id().parse().unwrap(), call: 1, path: vec![honest], proof: None };
@@ -180,6 +196,19 @@ async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
     }
     let denied = office.written("call-denied", |entry| entry["from"] == liar.id()).await;
     assert!(denied["why"].to_string().contains("sales.south"), "{denied}");
+
+    // A subject that is for its own site does not reach the instance of another, by whichever label it names that.
+    let local = LiveMessage { subject: "lanes".parse().unwrap(), body: b"SELECT 1".to_vec() };
+    for function in ["handle-live:cell=hq", "handle-live:name=office"] {
+        let route = ("chain/lane", CONTRACT, function);
+        let payload = wire::encode(&local).unwrap();
+        assert_eq!(
+            rule(
+                liar.call(office, Source::Messages, route, Encoding::Message, payload, None).await
+            ),
+            "subject"
+        );
+    }
 
     // Its own sale counts, and so do south's next ones: a row, a scheduled one, and an operator's two.
     deliver("sales.north", note("own").into_bytes()).await.unwrap();
@@ -231,7 +260,8 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
 
     // Its handler fails until the table exists.
     chain.as_admin(south, &["publish", "sales.all", &note("old"), "--durable"]).await.ok();
-    apply(chain, APP).await.ok();
+    let narrowed = apply(chain, APP).await.ok();
+    assert!(narrowed.contains("may lose subjects"), "{narrowed:?}");
     prints(chain, south, &["outbox"], "the message is refused").await;
     run(chain, office, "chain/office", "CREATE TABLE IF NOT EXISTS seen (what text)", "ok(").await;
     chain.as_admin(south, &["publish", "sales.south", &note("new"), "--durable"]).await.ok();

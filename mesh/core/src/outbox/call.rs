@@ -33,14 +33,14 @@ pub enum MessageCall {
     Live(LiveFunction),
 }
 
-/// The function of a call with a live message or a request. Written `NAME[@[APP]][:LABEL=VALUE]`.
+/// The function of a call with a live message or a request. Written `NAME[!][@APP][:LABEL=VALUE]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveFunction {
     /// Whether the sender waits for a reply.
     pub is_request: bool,
-    /// Whether it has the `@`, which needs 0.4 at both ends. Only then is a relayed call signed.
-    pub has_origin: bool,
-    /// The app through whose provider the message was published.
+    /// Whether the call is signed if it is relayed, which the `!` stands for. Needs 0.4 at both ends.
+    pub is_signed: bool,
+    /// The app through whose provider the message was published. Needs 0.4 at both ends.
     pub app: Option<AppName>,
     /// The site of a per-site subscriber.
     pub site: Option<GroupSite>,
@@ -58,12 +58,12 @@ impl MessageCall {
             None => (function, None),
         };
         let (name, app) = match rest.split_once('@') {
-            Some((name, "")) => (name, None),
             Some((name, app)) => (name, Some(app.parse().ok()?)),
             None => (rest, None),
         };
+        let (name, is_signed) = name.strip_suffix('!').map_or((name, false), |name| (name, true));
         let is_request = name == REQUEST_FUNCTION;
-        let function = LiveFunction { is_request, has_origin: name != rest, app, site };
+        let function = LiveFunction { is_request, is_signed, app, site };
         (is_request || name == LIVE_FUNCTION).then_some(Self::Live(function))
     }
 
@@ -72,7 +72,7 @@ impl MessageCall {
         match self {
             // Its payload is signed.
             Self::Delivery => false,
-            Self::Live(function) => function.has_origin,
+            Self::Live(function) => function.is_signed,
         }
     }
 }
@@ -80,8 +80,11 @@ impl MessageCall {
 impl fmt::Display for LiveFunction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_request { REQUEST_FUNCTION } else { LIVE_FUNCTION })?;
-        if self.has_origin {
-            write!(f, "@{}", self.app.as_ref().map_or("", AppName::as_str))?;
+        if self.is_signed {
+            f.write_str("!")?;
+        }
+        if let Some(app) = &self.app {
+            write!(f, "@{app}")?;
         }
         self.site.as_ref().map_or(Ok(()), |site| write!(f, ":{site}"))
     }

@@ -82,7 +82,7 @@ pub enum OriginRefusal {
     /// No grant covers it.
     #[error(
         "no app lets node {} publish `{subject}` to this subscriber. Grant the subject to a component that may run there, \
-         or publish at a central site (rule: subject)",
+         or publish at a central site of a hardened mesh (rule: subject)",
         node.short()
     )]
     Subject {
@@ -124,6 +124,11 @@ pub struct OriginCheck<'a> {
 }
 
 impl OriginCheck<'_> {
+    /// Whether the publishers of `subject` need a grant.
+    pub fn applies_to(&self, subject: &Subject) -> bool {
+        self.rights.is_hardened() || self.desired.message_grants().is_site_bound(subject)
+    }
+
     /// Verifies the origin of one message of any kind.
     pub fn verify(&self, claim: OriginClaim<'_>) -> Result<Provenance, OriginRefusal> {
         let grants = self.desired.message_grants();
@@ -140,9 +145,11 @@ impl OriginCheck<'_> {
         }
 
         let publisher = (self.peer)(claim.publisher);
-        if self.rights.is_hardened() || grants.is_site_bound(claim.subject) {
+        if self.applies_to(claim.subject) {
             self.check_carrier(claim.sender, claim.publisher)?;
             if !self.believes(&publisher) {
+                let own = claim.target.and_then(|target| self.own_instance(target));
+                let claim = OriginClaim { to: own.as_ref().or(claim.to), ..claim };
                 let (grant, site) = self.find_grant(&publisher, claim)?;
                 return Ok(Provenance { site, app: Some(grant.provider.app.clone()) });
             }
@@ -185,9 +192,7 @@ impl OriginCheck<'_> {
     ) -> Result<Option<PublishedThrough>, OriginRefusal> {
         let me = self.router.me;
         let peer = (self.peer)(me);
-        let is_checked =
-            self.rights.is_hardened() || self.desired.message_grants().is_site_bound(subject);
-        if peer.is_trusted || !is_checked {
+        if peer.is_trusted || !self.applies_to(subject) {
             return Ok(None);
         }
 
@@ -221,7 +226,9 @@ impl OriginCheck<'_> {
     ) -> Result<Option<Provenance>, OriginRefusal> {
         let (envelope, stamped) = Envelope::split(body);
         let log = envelope.log.as_ref();
-        self.check_id(delivery.publisher, log.and_then(|log| log.bookmark))?;
+        if let Some(bookmark) = log.and_then(|log| log.bookmark) {
+            self.check_bookmark(delivery, target, bookmark)?;
+        }
         if envelope.is_question() {
             return Ok(None);
         }
@@ -261,11 +268,10 @@ impl OriginCheck<'_> {
             if grant.only_to.is_none() && !(may_use(&grant.user) && may_use(&grant.provider.app)) {
                 continue;
             }
-            for place in peer
-                .places
-                .iter()
-                .filter(|it| grant.allows(self.rights, peer, it, subject, claim.to))
-            {
+            for place in peer.places.iter().filter(|it| {
+                grant.allows(self.rights, peer, it, subject)
+                    && grant.reaches(&it.1, claim.to, self.router.sites)
+            }) {
                 if claim.site.is_none_or(|site| *site == place.0) {
                     return Ok((grant, Some(place.0.clone())));
                 }
@@ -298,6 +304,40 @@ impl OriginCheck<'_> {
             || (self.peer)(publisher).sites().any(is_office)
             || (self.peer)(self.router.me).site().is_some_and(is_neighbour);
         if is_allowed { Ok(()) } else { Err(OriginRefusal::Carrier { sender, publisher }) }
+    }
+
+    /// The site of this node's instance of `target`, if it has one for each. A sender could address it by any label of this node.
+    fn own_instance(&self, target: &ComponentId) -> Option<GroupSite> {
+        let MessageRouter { me, subscriptions, sites } = self.router;
+        GroupSite::of(subscriptions.per(target)?, sites.labels(me)?)
+    }
+
+    /// Checks that the sender of `delivery` may write `bookmark` into the inbox of `target`, which even a question does.
+    fn check_bookmark(
+        &self,
+        delivery: &Delivery,
+        target: &ComponentId,
+        bookmark: MessageId,
+    ) -> Result<(), OriginRefusal> {
+        let node = delivery.publisher;
+        let peer = (self.peer)(node);
+        if !self.rights.is_hardened() || self.believes(&peer) {
+            return Ok(());
+        }
+
+        if !matches!(IdOwner::of(bookmark.publisher), Some(IdOwner::Bookmarks(_))) {
+            return Err(OriginRefusal::Id(node));
+        }
+        let to = self.own_instance(target);
+        if !self.desired.message_grants().may_reach(
+            self.rights,
+            &peer,
+            to.as_ref(),
+            self.router.sites,
+        ) {
+            return Err(OriginRefusal::Subject { node, subject: delivery.subject.clone() });
+        }
+        self.check_id(node, Some(bookmark))
     }
 
     /// Checks that an `id` from a log of `node` has no other owner.

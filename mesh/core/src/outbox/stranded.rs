@@ -8,7 +8,7 @@ use std::fmt;
 
 use wattle_contracts::id::{LabelSelector, LocalName, SubjectPattern};
 use wattle_contracts::message::Group;
-use wattle_contracts::record::{App, BridgeDirection, ProviderKind};
+use wattle_contracts::record::{App, BridgeDirection, LinkSpec, ProviderKind};
 
 use super::Subscriptions;
 use super::log::bereft_queue;
@@ -271,6 +271,38 @@ fn left_sites(group: &Group, previous: &Receiver<'_>, next: &Receiver<'_>) -> Op
         "the subscriber of the group `{group}` {change}. Messages that wait for a site at which it \
          does not run stay in their queue for as long as `keep` says. To list them: wattle message \
          outbox; to hand them to another subscription: wattle message outbox move {group} TO_GROUP"
+    ))
+}
+
+/// The warning of a hardened mesh if `after` may grant less than the app `before`, or if that is removed. Receivers then refuse
+/// the messages that still wait.
+pub fn grant_warning(before: &App, after: Option<&App>) -> Option<String> {
+    // An empty list restricts nothing.
+    let covers = |kept: &[SubjectPattern], old: &[SubjectPattern]| {
+        kept.is_empty() || (!old.is_empty() && old.iter().all(|one| one.is_covered_by(kept)))
+    };
+    let is_kept = |link: &LinkSpec| {
+        let after = after?;
+        let next = after
+            .links
+            .iter()
+            .find(|it| it.from == link.from && it.to == link.to && it.name == link.name)?;
+        let provided = before.providers.get(&link.to)?.kind.subjects();
+        Some(
+            covers(after.providers.get(&link.to)?.kind.subjects(), provided)
+                && covers(&next.options.grant.subjects, &link.options.grant.subjects)
+                && after.components.get(&link.from)?.on == before.components.get(&link.from)?.on,
+        )
+    };
+
+    let publishes =
+        |link: &&LinkSpec| before.providers.get(&link.to).is_some_and(|it| it.kind.is_messaging());
+    let LinkSpec { from, to, .. } =
+        before.links.iter().filter(publishes).find(|link| is_kept(link) != Some(true))?;
+    Some(format!(
+        "`{}/{from}` may lose subjects of `{to}`, or nodes. Messages that wait outside the central sites are \
+         refused without a grant, and expire with `keep`: if `wattle message outbox` lists any, grant them again",
+        before.name
     ))
 }
 

@@ -215,10 +215,13 @@ impl Messenger {
         group: &Group,
         shared: &SharedMessage,
     ) -> LiveFunction {
+        let reach = self.reach();
+        let reads_origins = reach.reads_envelopes(node);
         LiveFunction {
             is_request: false,
-            has_origin: self.reach().reads_envelopes(node),
-            app: shared.app.clone(),
+            is_signed: reads_origins
+                && reach.with_check(|check| check.applies_to(&shared.message.subject)),
+            app: shared.app.clone().filter(|_| reads_origins),
             site: group.site.clone(),
         }
     }
@@ -256,7 +259,7 @@ impl Messenger {
         let publisher = header.origin(from);
 
         // A relay passes on whichever path it is given, so not even a central one vouches for it.
-        if !function.has_origin && publisher != from && self.inner.mesh.rights().is_hardened() {
+        if !function.is_signed && publisher != from && self.inner.mesh.rights().is_hardened() {
             return Err(OriginRefusal::Carrier { sender: from, publisher }.into());
         }
 
@@ -274,7 +277,7 @@ impl Messenger {
         }
 
         let claim = OriginClaim {
-            sender: if function.has_origin { publisher } else { from },
+            sender: if function.is_signed { publisher } else { from },
             publisher,
             site: None,
             app: function.app.as_ref(),

@@ -16,7 +16,7 @@ use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::cells::hub_limit::TooManyHubs;
 use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_core::links::Links;
-use wattle_mesh_core::outbox::receiver_warnings;
+use wattle_mesh_core::outbox::{grant_warning, receiver_warnings};
 use wattle_mesh_core::stores::keep_groups;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
@@ -306,7 +306,9 @@ impl Deployer {
     fn lost_receivers(&self, name: &AppName, next: Option<&App>) -> Notes {
         let desired = self.state.desired();
         let Some(before) = desired.unlocalized(name) else { return Notes::new() };
-        receiver_warnings(before, next, desired.apps())
+        let mut notes = receiver_warnings(before, next, desired.apps());
+        notes.extend(desired.hardening().and_then(|_| grant_warning(before, next)));
+        notes
     }
 
     /// The links of `app` and all overrides, as they are once it is declared.

@@ -14,6 +14,7 @@ use wattle_contracts::record::{
 use super::MessagePeer;
 use crate::desired_state::DesiredState;
 use crate::links::{Import, Links, Origin};
+use crate::outbox::SiteDirectory;
 use crate::rights::Rights;
 
 /// The grants of all apps, from the receiver's side.
@@ -118,6 +119,21 @@ impl MessageGrants {
             grant.only_to.as_ref().map_or(!is_outlet, |only| Some(only) == target)
                 && grant.has_pattern(|pattern| pattern.matches(subject))
                 && !is_superseded()
+        })
+    }
+
+    /// Whether `peer` may publish anything at all to the subscribers at `to`.
+    pub(super) fn may_reach(
+        &self,
+        rights: &Rights,
+        peer: &MessagePeer,
+        to: Option<&GroupSite>,
+        sites: &SiteDirectory,
+    ) -> bool {
+        peer.places.iter().any(|(_, labels)| {
+            self.publishers.iter().any(|grant| {
+                grant.senders.include(rights, peer, labels) && grant.reaches(labels, to, sites)
+            })
         })
     }
 
@@ -267,19 +283,29 @@ impl PublishGrant {
         }
     }
 
-    /// Whether `peer` may send `subject` from one of its places to the subscribers at `to`.
+    /// Whether `peer` may send `subject` from one of its places.
     pub(super) fn allows(
         &self,
         rights: &Rights,
         peer: &MessagePeer,
         (site, labels): &(CellName, Labels),
         subject: &Subject,
-        to: Option<&GroupSite>,
     ) -> bool {
-        let confining = to.filter(|to| self.confined_by.as_deref() == Some(to.label()));
         self.senders.include(rights, peer, labels)
             && self.has_pattern(|pattern| pattern.matches_at(subject, site.as_str()))
-            && confining.is_none_or(|to| to.contains(labels))
+    }
+
+    /// Whether a publisher with `labels` reaches the subscribers at `to`. If another label defines their sites, those that overlap
+    /// its own count.
+    pub(super) fn reaches(
+        &self,
+        labels: &Labels,
+        to: Option<&GroupSite>,
+        sites: &SiteDirectory,
+    ) -> bool {
+        let Some((label, to)) = self.confined_by.as_ref().zip(to) else { return true };
+        to.contains(labels)
+            || sites.nodes_at(to).any(|(_, theirs)| theirs.get(label) == labels.get(label))
     }
 
     fn has_pattern(&self, fits: impl Fn(&SubjectPattern) -> bool) -> bool {

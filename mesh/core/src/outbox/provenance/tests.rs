@@ -195,13 +195,14 @@ proptest! {
     #[test]
     fn the_function_of_a_live_message_survives_a_round_trip(
         is_request in any::<bool>(),
-        origin in prop::option::of(prop::option::of("[a-z]{1,8}")),
+        is_signed in any::<bool>(),
+        app in prop::option::of("[a-z]{1,8}"),
         site in prop::option::of(".{0,8}"),
     ) {
         let function = LiveFunction {
             is_request,
-            has_origin: origin.is_some(),
-            app: origin.flatten().map(|app| app.parse().unwrap()),
+            is_signed,
+            app: app.map(|app| app.parse().unwrap()),
             site: site.map(|value| GroupSite::new("cell", &value)),
         };
         let text = function.to_string();
