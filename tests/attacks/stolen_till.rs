@@ -4,6 +4,7 @@ mod labels;
 mod messages;
 mod questions;
 mod stores;
+mod reports;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

@@ -15,6 +15,7 @@ mod pacer;
 mod redial;
 mod renewal;
 mod replicator;
+mod reports;
 mod rights;
 mod rollout;
 mod scaling;

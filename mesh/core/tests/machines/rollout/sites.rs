@@ -1,6 +1,7 @@
 //! Updates that go site by site.
 
 mod chain;
+mod hardened;
 mod restores;
 mod values;
 mod windows;

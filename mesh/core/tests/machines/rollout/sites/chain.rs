@@ -6,6 +6,7 @@ use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels}
 use wattle_contracts::record::{AppVersion, PilotVerdicts};
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::restores::Restores;
+use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::sites::SiteSupply;
 
 use super::*;
@@ -61,6 +62,7 @@ pub(super) struct ChainNode {
     /// The reports by their writer and by whether they are a pilot's, each with its time.
     reports: BTreeMap<(usize, bool), (u64, Arc<Report>)>,
     kept: Option<KeptVersions>,
+    pub(super) rights: Option<Arc<Rights>>,
     pub(super) in_force: Option<InForce>,
     started: u64,
     pub(super) serving: Option<u64>,
@@ -173,6 +175,7 @@ impl Chain {
         if let Some(kept) = node.kept.clone() {
             rollouts.handle_kept(&"chain".parse().unwrap(), kept);
         }
+        node.rights.iter().for_each(|rights| rollouts.handle_rights(rights));
         (node.rollouts, node.started, node.seen) = (Some(rollouts), self.now, Vec::new());
         for (key, report) in node.reports.clone() {
             node.store(key, report);
@@ -240,6 +243,23 @@ impl Chain {
     /// The record with this key, as the office has it.
     pub(super) fn given(&self, about: &RecordKey) -> Option<&Record> {
         self.nodes[0].history.get(about).map(Arc::as_ref)
+    }
+
+    /// Gives all running nodes these reports of the node `writer`.
+    pub(super) fn forge(
+        &mut self,
+        writer: usize,
+        verdicts: &UpdateVerdicts,
+        pilot: &PilotVerdicts,
+    ) {
+        self.writes += 1;
+        for node in self.nodes.iter_mut().filter(|node| node.rollouts.is_some()) {
+            node.store(
+                (writer, false),
+                (self.writes, Arc::new(Report::Verdicts(verdicts.clone()))),
+            );
+            node.store((writer, true), (self.writes, Arc::new(Report::Pilot(pilot.clone()))));
+        }
     }
 
     /// The reports of pilots that a node holds.

@@ -1,0 +1,217 @@
+//! The say of one site in a hardened mesh.
+
+mod replication;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use wattle_contracts::id::{CellName, Labels, MeshId, NodeId};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::*;
+use wattle_contracts::trust::{KeyRotationChain, NodeCertificate, UnixMillis};
+use wattle_mesh_core::clock::OtherClocks;
+use wattle_mesh_core::homes::{HomeDirectory, HomeState, HomeWait};
+use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::roster::ClosedSites;
+use wattle_mesh_core::time::Time;
+use wattle_mesh_core::upgrade::{Gate, Peer, Reports, Surroundings, Turn, Turns, trial_time};
+
+const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
+const AT: Hlc = Hlc { millis: NOW.0, counter: 0 };
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The site of each node.
+const SITES: [&str; 6] = ["hq", "north", "north", "south", "east", "west"];
+const OFFICE: usize = 0;
+const LIAR: usize = 1;
+const SOUTH: usize = 3;
+const AUTHORITY: usize = 99;
+
+fn key(number: usize) -> SigningKey {
+    SigningKey::from_seed([u8::try_from(number).unwrap() + 1; 32]).unwrap()
+}
+
+fn id(number: usize) -> NodeId {
+    NodeId::from_bytes(key(number).public())
+}
+
+fn site(number: usize) -> CellName {
+    SITES[number].parse().unwrap()
+}
+
+fn labels(number: usize) -> Labels {
+    [("cell".into(), SITES[number].into())].into()
+}
+
+fn mesh() -> MeshId {
+    MeshId::from_bytes(key(AUTHORITY).public())
+}
+
+fn write(writer: usize, (about, body): (RecordKey, RecordBody)) -> Record {
+    Record::sign(&key(writer), about, AT, body).unwrap()
+}
+
+fn membership(node: NodeId, issued: UnixMillis) -> (RecordKey, RecordBody) {
+    let first_certificate = NodeCertificate::issue(&key(AUTHORITY), node, issued, None).unwrap();
+    (
+        RecordKey::Membership(node),
+        RecordBody::Membership(Box::new(MembershipRecord { first_certificate })),
+    )
+}
+
+/// The records of a mesh with these `members` and the central site `hq`. The last one hardens it.
+pub(crate) fn hardened(
+    members: impl Iterator<Item = (NodeId, Labels)>,
+    stop_after: u32,
+) -> Vec<Record> {
+    let mut hardening = Hardening { stop_after, ..Hardening::new([site(OFFICE)]) };
+    let mut records = Vec::new();
+    for (node, labels) in members {
+        records.push(write(AUTHORITY, membership(node, NOW)));
+        hardening.confirmed.push(MemberBinding { labels, ..MemberBinding::new(node, None) });
+    }
+
+    records.push(write(AUTHORITY, (Hardening::key(), hardening.to_body())));
+    records
+}
+
+pub(crate) fn rights(records: &[Record]) -> Arc<Rights> {
+    Arc::new(Rights::of(mesh(), KeyRotationChain::default(), records))
+}
+
+fn chain() -> Vec<Record> {
+    hardened((0..SITES.len()).map(|number| (id(number), labels(number))), 3)
+}
+
+fn upgrade(pilots: &[usize]) -> Upgrade {
+    Upgrade {
+        version: "0.5.0".parse().unwrap(),
+        programs: [].into(),
+        cells: [].into(),
+        is_forced: false,
+        healthy_seconds: 2,
+        deadline_seconds: 8,
+        pilots: pilots.iter().copied().map(site).collect(),
+        window: None,
+    }
+}
+
+fn rollback(cell: CellName) -> UpgradeReport {
+    UpgradeReport {
+        upgrade: AT,
+        state: UpgradeState::RolledBack,
+        reason: None,
+        version: "0.4.0".parse().unwrap(),
+        processor: "x86_64".into(),
+        cell,
+        name: None,
+        place: None,
+    }
+}
+
+#[test]
+fn no_member_deletes_the_report_of_another_in_any_mesh() {
+    let records = chain();
+    for rights in [rights(&records), rights(&records[..SITES.len()])] {
+        for kind in ReportKind::ALL {
+            let deletion = |writer| write(writer, (kind.key(id(SOUTH)), RecordBody::Tombstone));
+            rights.check(&deletion(SOUTH)).unwrap();
+            rights.check(&deletion(LIAR)).unwrap_err();
+            rights.check(&deletion(OFFICE)).unwrap_err();
+        }
+    }
+}
+
+#[test]
+fn a_home_outside_its_site_counts_only_while_that_site_follows_it() {
+    let store =
+        StoreInstance::of("chain/shop".parse().unwrap(), Some("cell"), &labels(SOUTH)).unwrap();
+    let state = |roles: &[(usize, HomeRole)]| {
+        let mut records = chain();
+        for (node, role) in roles {
+            let roles = [(store.clone(), *role)].into();
+            let claims = HomeClaims { labels: labels(SOUTH), roles, ..HomeClaims::default() };
+            records.push(write(*node, claims.to_record(id(*node))));
+        }
+        HomeDirectory::read(&records).state(&store, &Default::default())
+    };
+
+    let claim = (LIAR, HomeRole::Home);
+    assert_eq!(state(&[claim]), state(&[]));
+    assert_eq!(state(&[claim, (SOUTH, HomeRole::Home)]), HomeState::Home(id(SOUTH)));
+    let followed = state(&[claim, (SOUTH, HomeRole::Follower(id(LIAR)))]);
+    assert_eq!(followed, HomeState::Waiting(HomeWait::Relabelled(id(LIAR))));
+}
+
+#[test]
+fn a_pilot_or_three_sites_stop_an_upgrade_and_any_other_only_itself() {
+    let rights = rights(&chain());
+    let rollbacks: Vec<Record> = (0..SITES.len())
+        .map(|node| write(node, (UpgradeReport::key(id(node)), rollback(site(node)).to_body())))
+        .collect();
+    let outcome = UpgradeOutcome {
+        upgrade: AT,
+        piloted_at: Some(NOW),
+        failure: Some((id(SOUTH), rollback(site(SOUTH)))),
+    };
+    let lies = [
+        write(LIAR, (UpgradeOutcome::key(id(LIAR)), outcome.to_body())),
+        write(LIAR, (UpgradeReport::key(id(LIAR)), rollback(site(SOUTH)).to_body())),
+    ];
+
+    for upgrade in [upgrade(&[]), upgrade(&[SOUTH])] {
+        let declared = write(AUTHORITY, (Upgrade::key(), upgrade.to_body()));
+        for subset in 0..1_u32 << SITES.len() {
+            let failed = || (0..SITES.len()).filter(move |node| subset & (1 << *node) != 0);
+            let records = failed().map(|node| &rollbacks[node]).chain(&lies).chain([&declared]);
+            let reports = Reports::of(records, &rights, &ClosedSites::default());
+
+            let sites: std::collections::BTreeSet<CellName> = failed().map(site).collect();
+            let stops_all = sites.len() >= 3 || !sites.is_disjoint(&upgrade.pilots);
+            assert!(!reports.is_piloted(AT));
+            for cell in (0..SITES.len()).map(site) {
+                let is_stopped = reports.gate(AT, &upgrade, &cell) == Gate::Failed;
+                assert_eq!(
+                    is_stopped,
+                    stops_all || sites.contains(&cell),
+                    "{cell} after {sites:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_turn_of_another_site_holds_a_node_up_for_two_trials() {
+    let upgrade = upgrade(&[]);
+    let first_switch = |is_confined: bool| {
+        let report = Some((AT, UpgradeState::OnTrial));
+        let peer = Peer {
+            node: id(LIAR),
+            is_alive: true,
+            is_neighbour: false,
+            is_confined,
+            report,
+            place: None,
+        };
+        let around = Surroundings { peers: vec![peer], ..Surroundings::default() };
+        let mut turns = Turns::new(id(OFFICE), AT, &upgrade, 0);
+        (0..1000)
+            .map(Duration::from_secs)
+            .find(|time| turns.next(Time::since_start(*time), &around) == Turn::Switch)
+    };
+
+    assert_eq!(first_switch(false), None);
+    assert_eq!(first_switch(true), Some(trial_time(&upgrade) * 2 + Duration::from_secs(3)));
+}
+
+#[test]
+fn the_clocks_of_one_site_do_not_outvote_that_of_another() {
+    let rights = rights(&chain());
+    let mut clocks = OtherClocks::default();
+    for (node, is_outvoted) in [(1, false), (2, false), (3, false), (4, true)] {
+        clocks.heard(Time::ZERO, id(node), NOW.plus(DAY));
+        let off = clocks.counted(&rights, &site(OFFICE)).off(Time::ZERO, NOW);
+        assert_eq!(off.is_some(), is_outvoted, "{node}");
+    }
+}
