@@ -71,6 +71,7 @@ use site::SiteTrial;
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
 use trust::Screen;
+pub(crate) use unit::is_isolated;
 pub use unit::site_label;
 use verdicts::Verdicts;
 pub use window::{NextSwitch, PlannedSwitch, planned_switches};

@@ -206,3 +206,33 @@ async fn a_hub_that_is_not_central_gets_only_its_own_values() {
     assert!(current(south, &key("hq")).await.is_null());
     chain.as_admin(south, &["site", "set", "north", "zone=Europe/Berlin"]).await.refused();
 }
+
+#[tokio::test]
+async fn a_site_rolls_back_only_itself_in_an_app_without_sites() {
+    let chain = Chain::start().await;
+    let Chain { mesh, office, .. } = &chain;
+    let kiosk = async |site: &str, bucket: &str| {
+        let labels = format!("cell={site},role=kiosk,bucket={bucket}");
+        let invite = mesh.invite(["--labels", labels.as_str()]).await;
+        mesh.node(site).invited(&invite.token).start().await
+    };
+    let apply = async |bucket: &str| {
+        let manifest = ManifestText::of_example("counter")
+            .with("{ bucket = \"visits\" }", &format!("{{ bucket = {bucket} }}"))
+            .with("[component.counter]", "[component.counter]\non = { role = \"kiosk\" }")
+            .with("[provider.counts]", "[provider.counts]\non = { cell = \"hq\" }")
+            .with("to = \"counts\"", "to = \"counts\"\nbuckets = [\"visits\"]")
+            .and("\n[update]\nprobe = \"/peek\"\n");
+        let file = manifest.write(mesh, "counter.toml").await;
+        chain.as_admin(office, &["app", "apply", file.to_str().unwrap()]).await
+    };
+    let east = kiosk("east", "visits").await;
+    let west = kiosk("west", "visits").await;
+    let port = kiosk("port", "others").await;
+    office.sees(&[&east, &west, &port], PATIENCE).await;
+    apply("\"visits\"").await.ok();
+
+    // Each site tries it, although only one has the replica.
+    let said = apply("{ from_label = \"bucket\" }").await.refused();
+    assert!(said.contains("port: rolled back") && said.contains("runs at 2 of 3 sites"), "{said}");
+}

@@ -12,6 +12,7 @@ use wattle_contracts::websocket;
 use super::Granted;
 use crate::desired_state::{DesiredState, Target};
 use crate::placement::{self, Candidate};
+use crate::rollout::is_isolated;
 use crate::statement::About;
 use crate::time::Time;
 use crate::{routing, sites};
@@ -231,7 +232,9 @@ pub fn runs_caller<'v>(
         let (most, spread) = (spec.max_replicas(), spec.spread.as_deref());
         placement::place_replicas(caller, most, &on, spread, &homes()).nodes.contains(&origin)
     };
-    Ok(routing::carries(labels, &on) && (says || belongs()))
+    // Each site then probes a new version on one of its nodes, wherever the replicas are.
+    let may_probe = || desired.update(&caller.app).is_some_and(|it| is_isolated(&it.declared));
+    Ok(routing::carries(labels, &on) && (says || may_probe() || belongs()))
 }
 
 /// The times at which nodes were last seen to run the components that they call for.

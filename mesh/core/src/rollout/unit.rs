@@ -66,7 +66,7 @@ pub(super) fn has_left(unit: &RolloutUnit, labels: &Labels) -> bool {
 }
 
 /// Whether the update of `app` makes every cell that is not central a unit of its own.
-pub(super) fn is_isolated(app: &App) -> bool {
+pub(crate) fn is_isolated(app: &App) -> bool {
     let plan = app.update.as_ref().and_then(|update| update.sites.as_ref());
     plan.is_some_and(|plan| plan.central.is_some())
 }
