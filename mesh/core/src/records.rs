@@ -292,13 +292,16 @@ impl Records {
 
     /// The causal context for the next record of `key`, for an operator to sign.
     pub fn causal_context(&mut self, wall: UnixMillis, key: &RecordKey) -> CausalContext {
-        let previous = self.set.get(key);
+        let held_back =
+            self.held_back.get(key).filter(|_| self.uncorrected(key) > self.set.version(key));
+        let previous = held_back.or_else(|| self.set.get(key).map(Arc::as_ref));
         let previous = previous.map(|record| (record.version, record.ancestry.clone()));
         CausalContext { at: self.next_reading(wall, key), previous }
     }
 
     fn next_reading(&mut self, wall: UnixMillis, key: &RecordKey) -> Hlc {
-        self.clock.after_record(wall, self.set.version(key).map(|version| version.at))
+        let previous = self.set.version(key).max(self.uncorrected(key));
+        self.clock.after_record(wall, previous.map(|version| version.at))
     }
 
     /// Inserts a record that was written on this node.

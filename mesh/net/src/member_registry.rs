@@ -332,6 +332,11 @@ impl MemberRegistry {
         let known =
             rights.admitted(certificate.body.node).map(|admitted| &admitted.first_certificate);
         let is_known = match (invite_key(&certificate), known) {
+            (Some(_), Some(came)) if rights.is_hardened() => {
+                let invited =
+                    |one: &NodeCertificate| one.invitation.as_ref().map(|it| it.body.issued);
+                invited(came) >= invited(&certificate)
+            }
             (Some(invitation), Some(came)) => {
                 invite_key(came) == Some(invitation) || came.body.issued >= certificate.body.issued
             }

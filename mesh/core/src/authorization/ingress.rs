@@ -233,7 +233,10 @@ pub fn runs_caller<'v>(
         placement::place_replicas(caller, most, &on, spread, &homes()).nodes.contains(&origin)
     };
     // Each site then probes a new version on one of its nodes, wherever the replicas are.
-    let may_probe = || desired.update(&caller.app).is_some_and(|it| is_isolated(&it.declared));
+    let may_probe = || {
+        spec.max_replicas() > 0
+            && desired.update(&caller.app).is_some_and(|it| is_isolated(&it.declared))
+    };
     Ok(routing::carries(labels, &on) && (says || may_probe() || belongs()))
 }
 

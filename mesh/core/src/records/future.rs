@@ -97,7 +97,8 @@ impl Records {
             };
         }
 
-        let current = self.set.version(&record.key).map(|version| version.at);
+        let replaced = self.uncorrected(&record.key).filter(|held| *held < record.version);
+        let current = self.set.version(&record.key).max(replaced).map(|version| version.at);
         match self.check_reading(wall, at, current, record.key.addressee().as_ref()) {
             // The clock that dated it may have been set back twice.
             Err(_) if ClockCorrection::of(record).is_some() => Ok(()),
@@ -136,6 +137,13 @@ impl Records {
         let is_by_member = Report::of(&record.key).is_some()
             || matches!(record.body, RecordBody::Membership(_) | RecordBody::NodeKeyRotation(_));
         is_by_member && self.hardened().is_some()
+    }
+
+    /// The held-back version of `key` in a hardened mesh. No correction may come for it, so a change has to follow it, or it
+    /// would undo that change on its date.
+    pub(super) fn uncorrected(&self, key: &RecordKey) -> Option<Version> {
+        let held = self.held_back.get(key).filter(|_| self.hardened().is_some())?;
+        Some(held.version).filter(|version| version.at.millis < ClockCorrection::LATEST.0)
     }
 
     pub(super) fn is_held_back(&self, key: &RecordKey, version: Version) -> bool {

@@ -51,7 +51,9 @@ impl Records {
         let rank = |body: &RecordBody| {
             let RecordBody::Membership(admitted) = body else { return None };
             let certificate = &admitted.first_certificate;
-            Some((certificate.invitation.is_some(), certificate.body.issued))
+            // A node dates its own certificate, so the date that the authority has signed comes first.
+            let invited = certificate.invitation.as_ref().map(|it| it.body.issued);
+            Some((invited, certificate.body.issued))
         };
         if self.hardened().is_some() { rank(body).cmp(&rank(&known.body)) } else { Ordering::Equal }
     }

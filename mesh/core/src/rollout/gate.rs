@@ -31,10 +31,7 @@ struct Report<'a> {
 
 impl SiteGate {
     pub(super) fn of(verdicts: &Verdicts, app: &App, update: &Update, plan: &SitePlan) -> Self {
-        if plan.is_released {
-            return Self::Open;
-        }
-        if !update.only.is_empty() {
+        if !plan.is_released && !update.only.is_empty() {
             return Self::Confined;
         }
 
@@ -53,11 +50,6 @@ impl SiteGate {
             Self::Open => Self::of_failures(verdicts, &reports).unwrap_or(Self::Open),
             gate => gate,
         }
-    }
-
-    /// Whether no pilot and no operator holds the version back.
-    pub(super) fn is_released(&self) -> bool {
-        matches!(self, Self::Open | Self::Halted(_))
     }
 
     fn of_failures(verdicts: &Verdicts, reports: &[Report<'_>]) -> Option<Self> {
@@ -80,7 +72,9 @@ impl SiteGate {
         update: &Update,
         plan: &SitePlan,
     ) -> Self {
-        let Some(planned) = &plan.pilots else { return Self::Open };
+        let Some(planned) = plan.pilots.as_ref().filter(|_| !plan.is_released) else {
+            return Self::Open;
+        };
         let reports: Vec<(RolloutUnit, &PilotVerdict)> = reports
             .iter()
             .filter(|it| {

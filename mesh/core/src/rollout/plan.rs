@@ -86,7 +86,13 @@ impl Rollouts {
         let update = app.update.as_deref()?;
         let plan = update.sites.as_ref()?;
         let Tally { proven, idle, failed, .. } = self.tally(app, update, plan);
-        let is_released = SiteGate::of(&self.verdicts, app, update, plan).is_released();
+        let is_released = match SiteGate::of(&self.verdicts, app, update, plan) {
+            // A halt that came too late for every unit has held nothing back.
+            SiteGate::Halted(_) => {
+                proven + idle + failed.len() >= self.verdicts.units(&app.name).count()
+            }
+            gate => gate == SiteGate::Open,
+        };
         let works = proven > 0 || (idle > 0 && !needs_trial(app, update));
         Some(if is_released && works && failed.is_empty() {
             VersionHealth::Healthy
@@ -109,9 +115,13 @@ impl Rollouts {
             app.components.values().filter(is_shared).any(|spec| can_run(spec, labels))
         };
 
-        let is_needed = nodes
-            .iter()
-            .any(|(labels, _)| !central.contains(&CellName::of(labels)) && runs_shared(labels));
+        let is_exposed =
+            |labels: &Labels| !central.contains(&CellName::of(labels)) && runs_shared(labels);
+
+        // A leaf does not see the other leaves, and a member may hide from the view.
+        let rights = self.verdicts.rights.as_ref()?;
+        let is_needed = nodes.iter().any(|(labels, _)| is_exposed(labels))
+            || rights.roster().any(|node| is_exposed(rights.bound_labels(node).labels()));
         is_needed.then(|| central.iter().map(ToString::to_string).collect())
     }
 

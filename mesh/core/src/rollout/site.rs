@@ -308,10 +308,8 @@ impl<'a> Situation<'a> {
         let Some(running) = self.running() else {
             // With nothing to roll back to, the unit takes the version that the others run.
             let is_marked = |fact| self.verdicts.is_marked(&self.app.name, fact, &newest.id);
-            // In a hardened mesh only the gate decides, since one site could make up these marks.
-            let is_abandoned = self.verdicts.hardening().is_none()
-                && (is_marked(Fact::Failed) || is_marked(Fact::Abandoned))
-                && !is_marked(Fact::Proven);
+            let is_abandoned =
+                (is_marked(Fact::Failed) || is_marked(Fact::Abandoned)) && !is_marked(Fact::Proven);
             let takes_newest = if update.previous.components.is_empty() {
                 is_admitted || *gate != SiteGate::Confined
             } else {
@@ -425,9 +423,9 @@ impl<'a> Situation<'a> {
     /// Whether a failure in the unit counts towards halting the update. Once enough have, further ones would only be traffic.
     fn counts_failure(&self) -> bool {
         self.verdicts.hardening().is_some()
-            && self.staged.as_ref().is_some_and(|(_, plan, gate)| match gate {
+            && self.staged.as_ref().is_some_and(|(_, _, gate)| match gate {
                 SiteGate::Halted(failed) => failed.contains(self.unit.unit()),
-                _ => !plan.is_released,
+                _ => true,
             })
     }
 

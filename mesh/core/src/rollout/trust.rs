@@ -40,7 +40,7 @@ impl Rights {
             return true;
         }
 
-        let mut components = app.with_previous().flat_map(|app| app.components.values());
+        let mut components = app.components.values();
         let is_in_unit = site_label(app)
             .is_none_or(|label| unit_of(app, label, bound.labels()) == RolloutUnit::SHARED);
         is_in_unit && components.any(|spec| bound.may_match(&spec.on))

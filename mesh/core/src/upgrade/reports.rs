@@ -94,7 +94,7 @@ impl Reports {
                 reports.add_report(writer, report, leaf_of(record).is_some());
             } else if let Some(mut outcome) = UpgradeOutcome::of(record)
                 && is_member(writer)
- && !rights.is_confined(writer)
+                && !rights.is_confined(writer)
                 // A leaf can't know the results of the others.
                 && leaf_of(record).is_none()
             {

@@ -190,7 +190,8 @@ fn the_clock_of_a_site_counts_only_there() {
         assert_eq!(network.holders(&report), [OFFICE]);
     }
     let office = &mut network.nodes[OFFICE];
-    assert_eq!(office.causal_context(NOW, &early.key).at.millis, NOW.0);
+    assert_eq!(office.causal_context(NOW, &Upgrade::key()).at.millis, NOW.0);
+    assert!(office.causal_context(NOW, &early.key).at > early.version.at);
     for now in [Time::ZERO, Time::since_start(DAY)] {
         assert_eq!(office.due_correction(now, NOW), None);
     }
