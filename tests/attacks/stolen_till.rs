@@ -3,8 +3,8 @@
 mod labels;
 mod messages;
 mod questions;
-mod stores;
 mod reports;
+mod stores;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

@@ -229,7 +229,12 @@ async fn a_site_rolls_back_only_itself_in_an_app_without_sites() {
     let east = kiosk("east", "visits").await;
     let west = kiosk("west", "visits").await;
     let port = kiosk("port", "others").await;
-    office.sees(&[&east, &west, &port], PATIENCE).await;
+    eventually("the office knows the kiosks", PATIENCE, async || {
+        let nodes = office.nodes().await;
+        let is_listed = |kiosk: &TestNode| nodes.get(kiosk.id()).is_some_and(|it| it.from_summary);
+        holds([&east, &west, &port].into_iter().all(is_listed), &nodes)
+    })
+    .await;
     apply("\"visits\"").await.ok();
 
     // Each site tries it, although only one has the replica.
