@@ -2,16 +2,17 @@
 //!
 //! An operator's key is an Ed25519 key, which `age` accepts in the formats of SSH.
 
+mod program;
 mod ssh_key;
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{self, Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::str::FromStr;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use tempfile::NamedTempFile;
 use wattle_contracts::id::OperatorKey;
@@ -20,6 +21,7 @@ use wattle_node_api::{Client, OperatorsReply};
 use wattle_node_local::input::{credential_file, variable};
 use zeroize::Zeroizing;
 
+pub(crate) use self::program::{OutputClosed, Program};
 pub(crate) use self::ssh_key::identity;
 use crate::user_keys::usual_operator_key;
 
@@ -49,12 +51,6 @@ pub(crate) struct EncryptedFile {
     age: Program,
     draft: NamedTempFile,
     path: PathBuf,
-}
-
-/// A running program of a pipeline, which is ended if the command fails first.
-pub(crate) struct Program {
-    name: String,
-    child: Child,
 }
 
 #[derive(Clone)]
@@ -154,7 +150,7 @@ impl Decryption {
         let sent = age.input()?.write_all(identity.as_bytes());
         age.finish().with_context(|| {
             format!(
-                "can't decrypt {} with {}; if it is for another key, name that with --identity",
+                "can't decrypt {} with {} (--identity names another key)",
                 file.display(),
                 key.display()
             )
@@ -169,53 +165,22 @@ impl EncryptedFile {
         &mut self.input
     }
 
-    /// Ends the content, and gives the file its name, durably.
-    pub(crate) fn finish(self) -> Result<()> {
+    /// Ends the content. If that was `written` completely, gives the file its name, durably.
+    pub(crate) fn finish<T>(self, written: Result<T>) -> Result<T> {
         let Self { input, age, draft, path } = self;
         drop(input);
 
+        // If the disk is full, the writer has only seen a broken pipe.
+        let failed = || format!("can't write {}", path.display());
+        age.finish().with_context(failed)?;
+        let written = written?;
+
         let keep = || -> Result<()> {
-            age.finish()?;
             draft.as_file().sync_all()?;
             draft.persist(&path)?;
             Ok(File::open(path.parent().unwrap_or(&path))?.sync_all()?)
         };
-        keep().with_context(|| format!("can't write {}", path.display()))
-    }
-}
-
-impl Program {
-    /// Starts `command`, which prints its own errors.
-    pub(crate) fn start(command: &mut Command) -> Result<Self> {
-        let name = command.get_program().display().to_string();
-        match command.spawn() {
-            Ok(child) => Ok(Self { name, child }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                bail!(
-                    "encrypted backups need the program `{name}`: install it (apt install {name})"
-                )
-            }
-            Err(error) => Err(error).with_context(|| format!("can't start {name}")),
-        }
-    }
-
-    /// Takes the pipe to its standard input.
-    pub(crate) fn input(&mut self) -> Result<ChildStdin> {
-        self.child.stdin.take().with_context(|| format!("{} has no standard input", self.name))
-    }
-
-    /// Waits for its successful exit.
-    pub(crate) fn finish(mut self) -> Result<()> {
-        let status = self.child.wait()?;
-        ensure!(status.success(), "{} has failed ({status})", self.name);
-        Ok(())
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        _ = self.child.kill();
-        _ = self.child.wait();
+        keep().with_context(failed).map(|()| written)
     }
 }
 

@@ -222,11 +222,13 @@ impl Revoke {
             return Ok(false);
         }
 
-        eprint!("{}", preview.text());
+        let text = preview.text();
         ensure!(
             is_interactive(),
-            "apps still need this key, so nothing was revoked; to stop them, add --yes"
+            "apps still need this key, so nothing was revoked; to stop them, add --yes\n{}",
+            text.trim_end()
         );
+        eprint!("{text}");
         confirm().map(|()| true)
     }
 

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result};
 use wattle_node_stores::backup::BEFORE_ENCRYPTION;
 
-use crate::age::{Decryption, EncryptedFile, Program};
+use crate::age::{Decryption, EncryptedFile, OutputClosed, Program};
 use crate::store::scratch::Scratch;
 
 /// The temporary folder of a backup that is to be encrypted.
@@ -49,8 +49,7 @@ impl Unencrypted {
     pub(super) fn encrypt(self, mut file: EncryptedFile) -> Result<()> {
         let pipe = file.input().as_fd().try_clone_to_owned()?;
         let tar = Program::start(tar("-cf", self.path()).arg(".").stdout(pipe))?;
-        tar.finish().context("no backup was written")?;
-        file.finish()
+        file.finish(tar.finish()).context("no backup was written")
     }
 }
 
@@ -63,7 +62,10 @@ impl Decrypted {
         fs::create_dir(decrypted.path())?;
 
         let mut tar = Program::start(tar("-xf", &decrypted.path()).stdin(Stdio::piped()))?;
-        decryption.decrypt(file, None, tar.input()?.into())?;
+        let outcome = match decryption.decrypt(file, None, tar.input()?.into()) {
+            Err(error) if !error.is::<OutputClosed>() => return Err(error),
+            outcome => outcome,
+        };
         tar.finish().with_context(|| {
             format!(
                 "{} is not the backup of a node, or {} has no room for it",
@@ -71,7 +73,7 @@ impl Decrypted {
                 existing.display()
             )
         })?;
-        Ok(decrypted)
+        outcome.map(|()| decrypted)
     }
 
     /// The backup. It is below the private folder, since the archive sets its permissions.

@@ -82,8 +82,12 @@ impl Holdings {
     /// Each store, with the node's part in it.
     pub(super) fn descriptions(&self) -> Vec<String> {
         let only = self.only_copies.iter().map(|(store, _)| format!("{store}: the only copy"));
-        only.chain(self.replicas.iter().map(|(instance, _)| format!("{instance}: a replica")))
-            .collect()
+        only.chain(
+            self.replicas.iter().map(|(instance, _)| {
+                format!("{}{}: a replica", instance.store, instance.site_flag())
+            }),
+        )
+        .collect()
     }
 
     /// The reason not to revoke the node while it runs, with the remedy.

@@ -125,8 +125,13 @@ impl Backup {
     async fn write_encrypted(&self) -> Result<Received> {
         let mut file =
             self.encryption.create(&self.at.node.client()?, &self.file, self.replace).await?;
-        let mut content =
-            Digesting { out: file.input(), digest: digest::Context::new(&digest::SHA256) };
+        let received = self.stream(file.input()).await;
+        file.finish(received)
+    }
+
+    /// Writes the backup with its digest to `out`, for a file that can't be read back.
+    async fn stream(&self, out: &mut dyn Write) -> Result<Received> {
+        let mut content = Digesting { out, digest: digest::Context::new(&digest::SHA256) };
         let received = receive(&self.at, &self.store, &mut content, &self.file).await;
         let received = received.context("no backup was written")?;
         ensure!(
@@ -136,8 +141,7 @@ impl Backup {
         );
 
         let digest = Digest::from_bytes(content.digest.finish().as_ref().try_into()?);
-        file.input().write_all(format!("\n{digest}\n").as_bytes())?;
-        file.finish()?;
+        content.out.write_all(format!("\n{digest}\n").as_bytes())?;
         Ok(received)
     }
 

@@ -112,9 +112,9 @@ impl Export {
             let failed = || format!("can't write {path}");
             match encrypted {
                 Some(mut file) => {
-                    io::copy(&mut File::open(&draft)?, file.input()).with_context(failed)?;
+                    let copied = io::copy(&mut File::open(&draft)?, file.input());
                     self.check_file()?;
-                    file.finish()?;
+                    file.finish(copied.with_context(failed))?;
                 }
                 None => self.keep(&draft).with_context(failed)?,
             }
