@@ -204,3 +204,10 @@ pub(crate) fn is_encrypted(path: &Path) -> bool {
         && File::open(path).is_ok_and(|file| file.read_exact_at(&mut start, 0).is_ok())
         && start == MAGIC
 }
+
+/// Warns if the name of an unencrypted backup suggests otherwise.
+pub(crate) fn warn_of_name(path: &Path) {
+    if path.extension().is_some_and(|last| last == "age") {
+        eprintln!("wattle: {} is NOT encrypted: that needs --encrypt-to KEY", path.display());
+    }
+}

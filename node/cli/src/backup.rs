@@ -17,7 +17,7 @@ use wattle_node_stores::backup::{self, OnDamage};
 
 use self::archive::{Decrypted, Unencrypted};
 use super::NodeArgs;
-use super::age::{Decryption, Encryption, is_encrypted};
+use super::age::{Decryption, Encryption, is_encrypted, warn_of_name};
 use super::output::{print, print_outcome, shown};
 
 /// Back up a node's data folder while the node runs.
@@ -77,6 +77,7 @@ impl Backup {
             folder.encrypt(file)?;
             copied
         } else {
+            warn_of_name(&to);
             self.copy(&client, &to).await?
         };
         clear();

@@ -9,7 +9,7 @@ pub(crate) mod stores;
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use futures::TryStreamExt as _;
 use serde_json::json;
@@ -61,7 +61,8 @@ pub(super) struct Revoke {
     /// Show the consequences, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Don't ask. In a hardened mesh, a script needs this to revoke a publisher that apps still need.
+    /// Don't ask. In a hardened mesh, a script needs this to revoke a publisher that apps still need, or to
+    /// end an admin's revocations.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -179,9 +180,16 @@ impl Revoke {
             Preview { signed_again: safeguards.descriptions().to_vec(), ..Preview::default() };
         if !preview.signed_again.is_empty() {
             preview.confirmation = Confirmation::AtTerminal;
+            preview.advice.push(Safeguards::CORRECTION.into());
         }
         if let Revoked::Publisher(key) = revoked {
-            preview.add_publisher(client, key).await?;
+            let listed = preview.add_publisher(client, key).await;
+            if self.yes {
+                self.tolerate(listed, &mut preview)?;
+            } else {
+                listed
+                    .context("can't tell what would stop; to revoke the key anyway, add --yes")?;
+            }
         }
 
         if self.keep_nothing {
@@ -225,7 +233,7 @@ impl Revoke {
         let text = preview.text();
         ensure!(
             is_interactive(),
-            "apps still need this key, so nothing was revoked; to stop them, add --yes\n{}",
+            "the mesh still depends on this key, so nothing was revoked; to accept the following, add --yes\n{}",
             text.trim_end()
         );
         eprint!("{text}");

@@ -10,7 +10,7 @@ use serde_json::json;
 use wattle_contracts::id::{AuthorityKey, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::quantity;
-use wattle_contracts::record::{CausalContext, KeyRotationRecord, RecordBody, RecordKey};
+use wattle_contracts::record::{CausalContext, KeyRotationRecord, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{
     Authority, AuthoritySigner as _, Delegation, DelegationBody, KeyRotationChain, NodeCertificate,
     UnixMillis,
@@ -65,7 +65,16 @@ impl Rotate {
         let known: OperatorsReply = client.get("/v1/operators").await?;
         // Only the node's owner may read these, so request them before anything is created.
         let certificates: CertificatesReply = client.get("/v1/papers").await?;
-        let safeguards = Safeguards::of(&client, old.key().public()).await?;
+        let safeguards = if known.authority != former {
+            Safeguards::default()
+        } else if begun.is_some() {
+            // A repeat may run at a site with outdated records, which a new signature would make the newest. Only those
+            // that were signed since the first run need one, because the saved rotation does not retain them.
+            let saved: Record = self.written()?.read()?;
+            Safeguards::since(&client, old.key().public(), saved.version.at).await?
+        } else {
+            Safeguards::of(&client, old.key().public()).await?
+        };
         let (new, rotation) = match begun {
             Some(begun) if known.authority == public(begun.key()) => (begun, None),
             Some(begun) if known.authority == former => (begun, Some(self.written()?)),
@@ -124,8 +133,11 @@ impl Rotate {
             "signed_again": signed_again,
             "missed": missed,
         });
-        let signed_again: String =
+        let mut signed_again: String =
             signed_again.iter().map(|one| format!("signed again: {one}\n")).collect();
+        if !signed_again.is_empty() {
+            signed_again.push_str(&format!("note: {}\n", Safeguards::CORRECTION));
+        }
         print_outcome(
             self.node.json,
             &outcome,

@@ -135,7 +135,10 @@ async fn the_hardening_and_the_bindings_outlive_the_keys_that_signed_them() {
     let bob = Operator::new(&mesh, "bob").await;
     mesh.run(&hq, &format!("revoke {}", bob.public())).await.ok();
     south.kill();
-    let revoked = by_mesh_key(&format!("revoke {} --keep-nothing", ann.public())).await;
+    let revoke = format!("revoke {} --keep-nothing", ann.public());
+    let unconfirmed = mesh.run(&hq, &format!("{revoke} --key {}", mesh.key().display())).await;
+    assert!(unconfirmed.refused().contains("is valid again"));
+    let revoked = by_mesh_key(&format!("{revoke} --yes")).await;
     assert!(revoked.contains(&format!("the revocation of {}", bob.public())), "{revoked}");
     let rotated = by_mesh_key("mesh rotate --out next.key").await;
     for output in [revoked, rotated] {

@@ -50,7 +50,15 @@ impl Preview {
         client: &Client,
         signer: [u8; 32],
     ) -> Result<()> {
-        for key in signed_records(client, signer).await?.others {
+        let keys = signed_records(client, signer).await?.others;
+        if keys.iter().any(|key| key.starts_with("revocation/")) {
+            let is_hardened = fetch_roster(client).await?.hardening.is_some();
+            self.confirmation =
+                if is_hardened { Confirmation::Always } else { Confirmation::AtTerminal };
+            self.advice.push("a key whose revocation ends is valid again: first repeat your own revocations with --key mesh.key".into());
+        }
+
+        for key in keys {
             self.stops.push(match key.strip_prefix("revocation/") {
                 Some(revoked) => format!(
                     "the revocation of {revoked}; to repeat it: wattle access revoke {revoked}"

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, ensure};
 use wattle_contracts::id::{Fingerprint, OperatorKey};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hardening, MemberBinding, Record};
+use wattle_contracts::record::{Hardening, Hlc, MemberBinding, Record};
 use wattle_node_api::{Client, ClientError, Names, SignedRecords};
 
 use crate::operator::put;
@@ -20,8 +20,17 @@ pub(crate) struct Safeguards {
 }
 
 impl Safeguards {
+    /// The advice that follows their list.
+    pub(crate) const CORRECTION: &str = "if a thief wrote any of them, correct it before you replace \
+        secrets: wattle mesh harden --central SITE, or wattle access revoke NODE";
+
     /// Fetches those of the public key `signer`.
     pub(crate) async fn of(client: &Client, signer: [u8; 32]) -> Result<Self> {
+        Self::since(client, signer, Hlc::default()).await
+    }
+
+    /// Fetches those that it has signed since `time`.
+    pub(crate) async fn since(client: &Client, signer: [u8; 32], time: Hlc) -> Result<Self> {
         let names = Names::known_to(client).await?;
         let mut safeguards = Self::default();
         for encoded in signed_records(client, signer).await?.safeguards {
@@ -34,7 +43,7 @@ impl Safeguards {
             );
 
             let descriptions = describe(&record, &names);
-            if !descriptions.is_empty() {
+            if !descriptions.is_empty() && record.version.at >= time {
                 safeguards.descriptions.extend(descriptions.iter().map(|text| shown(text)));
                 safeguards.records.push(record);
             }
@@ -58,7 +67,7 @@ impl Safeguards {
             let signed = put(client, key, record.key.clone(), record.body.clone()).await;
             signed.with_context(|| {
                 format!(
-                    "the old key is invalid now, but {} was not signed again: repeat the command",
+                    "the old key is invalid now, but {} was not signed again: check it",
                     record.key
                 )
             })?;

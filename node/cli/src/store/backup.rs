@@ -24,7 +24,7 @@ use super::bytes;
 use super::office_copy::marked;
 use super::progress::TransferProgress;
 use super::upload::{Upload, parts};
-use crate::age::{Decryption, Encryption, is_encrypted};
+use crate::age::{Decryption, Encryption, is_encrypted, warn_of_name};
 use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
 use crate::site::declared_app;
@@ -111,6 +111,7 @@ impl Backup {
         let Received { entries, size, copy } = if self.encryption.is_wanted() {
             self.write_encrypted().await?
         } else {
+            warn_of_name(&self.file);
             self.write_plain().await?
         };
 
