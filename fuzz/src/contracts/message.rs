@@ -13,8 +13,6 @@ use wattle_contracts::provider::{
 use wattle_contracts::record::CausalContext;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::wire;
-#[cfg(feature = "mesh")]
-use wattle_mesh_core::outbox::MessageCall;
 
 use super::written::{Raw, same_again};
 
@@ -35,17 +33,7 @@ pub fn holds(data: &[u8]) {
         10 => drop(same_again::<Written<SqlReply>>(bytes)),
         11 => same_again::<BlobRequest>(bytes).iter().for_each(|request| _ = request.check()),
         12 => drop(same_again::<BlobReply>(bytes)),
-        #[cfg(feature = "mesh")]
-        13 => is_function(&String::from_utf8_lossy(bytes)),
         _ => drop(same_again::<CausalContext>(bytes)),
-    }
-}
-
-/// The function of a live message survives a round trip.
-#[cfg(feature = "mesh")]
-fn is_function(text: &str) {
-    if let Some(MessageCall::Live(function)) = MessageCall::of(text) {
-        assert_eq!(MessageCall::of(&function.to_string()), Some(MessageCall::Live(function)));
     }
 }
 

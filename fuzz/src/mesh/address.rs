@@ -1,5 +1,6 @@
-//! Join addresses.
+//! Join addresses, and the function names that address a live message.
 
+use wattle_mesh_core::outbox::MessageCall;
 use wattle_mesh_net::{JoinTarget, Multiaddr};
 
 /// A parsed address survives a round trip, and invalid text gives a short error.
@@ -21,6 +22,9 @@ pub fn holds(data: &[u8]) {
     // The form in which peers exchange addresses.
     if let Ok(address) = text.parse::<Multiaddr>() {
         assert_eq!(address.to_string().parse::<Multiaddr>().ok(), Some(address));
+    }
+    if let Some(MessageCall::Live(function)) = MessageCall::of(text) {
+        assert_eq!(MessageCall::of(&function.to_string()), Some(MessageCall::Live(function)));
     }
 }
 
