@@ -13,6 +13,7 @@
 
 pub mod authority;
 pub mod browser;
+pub mod bundle;
 pub mod certificate;
 pub mod clock;
 pub mod command;

@@ -18,7 +18,8 @@ pub fn central_custodians(
 ) -> Option<Vec<NodeId>> {
     let central = &rights.hardening()?.central;
     let mut sites: BTreeMap<CellName, Vec<NodeId>> = BTreeMap::new();
-    for node in rights.roster() {
+    // The only node of a mesh has no record yet.
+    for node in rights.roster().filter(|node| *node != me).chain([me]) {
         if let Some(site) = rights.site_of(node).filter(|site| central.contains(site)) {
             sites.entry(site).or_default().push(node);
         }

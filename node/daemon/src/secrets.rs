@@ -270,7 +270,8 @@ impl SecretService {
         let may = view.nodes.values().filter(|node| owner.may_run_on(&node.about.labels));
         let may = may.filter(|node| node.status != NodeStatus::Left && !rights.is_revoked(node.id));
         // A summary can list any key, which would carry the labels of a component that requires none.
-        let may = may.filter(|node| !rights.is_hardened() || rights.is_on_roster(node.id));
+        let may = may
+            .filter(|node| !rights.is_hardened() || node.is_self || rights.is_on_roster(node.id));
         Ok(may.map(|node| node.id).collect())
     }
 

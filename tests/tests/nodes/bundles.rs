@@ -4,6 +4,7 @@ mod bad_input;
 mod catch_up;
 mod certificates;
 mod followers;
+mod hardened;
 mod journal;
 mod messages;
 mod new_site;

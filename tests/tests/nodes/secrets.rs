@@ -56,7 +56,7 @@ async fn secrets(node: &TestNode) -> Value {
 }
 
 /// The files below `folder` that hold `text`.
-fn files_with(folder: &Path, text: &str) -> Vec<String> {
+pub(crate) fn files_with(folder: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for file in fs::read_dir(folder).unwrap() {
         let path = file.unwrap().path();

@@ -129,6 +129,11 @@ impl HomeElection {
         }
         self.note_problems(now, inputs);
         let directory = inputs.desired.homes();
+        // The directory replaces labels that don't count, so claims from before the node knew that never appear as written.
+        self.writing.take_if(|(claims, _)| {
+            claims.labels != *inputs.desired.labels()
+                && directory.claims(self.me).is_some_and(|own| own.roles == claims.roles)
+        });
         if !self.is_writing(directory) {
             let is_introduced = self.introduce(now, inputs, out);
             let next = self.next_claims(wall, inputs, is_introduced);

@@ -167,24 +167,33 @@ impl Bundles {
     ) -> Result<Delivered, CallError> {
         // The present log comes first, so that a damaged one of a previous key does not hold it back.
         for (log, folder) in on_disk(self.audit_cargo.own_logs()).await?.into_iter().rev() {
-            let head = match heads.get(&log).copied() {
+            let held = match heads.get(&log).copied() {
                 Some(_) if log != self.state.id() => continue,
                 Some(head) => head,
                 None => self.deliver(keeper, Delivery::new(log, None, &[])?).await?.head,
             };
-            heads.insert(log, self.deliver_log(keeper, log, folder, head).await?);
+
+            let mut receipt = self.deliver_log(keeper, log, folder.clone(), held).await?;
+            // A bundle has added to the copy, or the keeper was restored.
+            if !receipt.is_taken {
+                receipt = self.deliver_log(keeper, log, folder, receipt.head).await?;
+            }
+            if !receipt.is_taken {
+                return Err(internal("its copy keeps changing"));
+            }
+            heads.insert(log, receipt.head);
         }
         Ok(Delivered { keeper, heads })
     }
 
-    /// Sends the entries after `head`, and returns the new head of the copy.
+    /// Sends the entries after `head`, and returns the last receipt.
     async fn deliver_log(
         self: &Arc<Self>,
         keeper: NodeId,
         log: NodeId,
         folder: PathBuf,
         mut head: Option<Head>,
-    ) -> Result<Option<Head>, CallError> {
+    ) -> Result<Receipt, CallError> {
         let held: Vec<Head> = head.into_iter().collect();
         let read = move || Ok(from_disk(Box::new(Folder::new(folder).excerpts(held, 0)?)));
         let mut batches = on_disk(read).await?.chunks(MAX_EXCERPTS);
@@ -193,11 +202,11 @@ impl Bundles {
             let excerpts = batch.into_iter().collect::<Result<Vec<Excerpt>, CallError>>()?;
             let receipt = self.deliver(keeper, Delivery::new(log, head, &excerpts)?).await?;
             if !receipt.is_taken {
-                return Err(internal("its copy has changed meanwhile"));
+                return Ok(receipt);
             }
             head = receipt.head;
         }
-        Ok(head)
+        Ok(Receipt { head, is_taken: true })
     }
 
     async fn deliver(

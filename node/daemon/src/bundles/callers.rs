@@ -69,6 +69,13 @@ impl Bundles {
         })
     }
 
+    /// Whether the mesh is hardened, and `node` belongs to neither this site nor a central one.
+    pub(super) fn is_other_shop(&self, node: NodeId) -> bool {
+        let rights = self.state.mesh().map(|mesh| mesh.rights());
+        node != self.state.id()
+            && rights.is_some_and(|it| it.is_hardened() && !it.speaks_for(node, &self.state.cell()))
+    }
+
     /// The site at which `node` runs.
     pub(super) fn cell_of(&self, node: NodeId) -> Result<CellName, CallError> {
         let cell = self.state.view()?.node(node).map(|node| node.cell.clone());

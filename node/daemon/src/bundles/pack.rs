@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::TryStreamExt as _;
 use tokio::sync::mpsc::Sender;
@@ -25,6 +25,8 @@ use super::{BundleError, Bundles, clear};
 
 /// Maximum wait for the next frame of a source, and for the command to accept one.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// Maximum size of what a shop's node adds to the bundle of another site in a hardened mesh, in bytes.
+const MAX_SHOP_BYTES: usize = 256 << 20;
 /// Size at which a frame of records is full, in bytes.
 const RECORD_FRAME_BYTES: usize = 1 << 20;
 /// Upper bound of the entry of the records' section in the index, in bytes.
@@ -370,6 +372,10 @@ impl Packer<'_> {
     ) -> Result<bool, BundleError> {
         let (bundles, peer) = (self.bundles, self.route.peer().clone());
         let request = Request::Pack(peer.clone(), turn.known.clone(), kind, source.name);
+        let is_other_shop = bundles.is_other_shop(source.node);
+        let begun = Instant::now();
+        let mut bytes = 0;
+
         let stalled = |_| internal("it has stopped responding");
         let call =
             async { timeout(STALL_TIMEOUT, bundles.call(source.node, request, no_frames())).await };
@@ -383,6 +389,12 @@ impl Packer<'_> {
                     "no node of {} is known to encrypt it for; take a bundle from there first",
                     bundles.site_name(&peer)
                 );
+                return Err(internal(why).into());
+            }
+            bytes = frame.bytes.len().saturating_add(bytes);
+            if is_other_shop && (bytes > MAX_SHOP_BYTES || begun.elapsed() > STALL_TIMEOUT) {
+                let why =
+                    "it has used up one shop's share of a bundle; the rest follows with later ones";
                 return Err(internal(why).into());
             }
             if !self.writer.push(frame.items, &frame.bytes)? {

@@ -33,6 +33,8 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(60);
 const CARGO_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Timeout of a request that waits for the node's logs, and then for inboxes.
 const INBOX_CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout of a whole response from a shop, which must not hold up the bundles of another.
+const SHOP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A request to one node. A cell in it is the other end of the exchange.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -90,7 +92,9 @@ impl Bundles {
         request: Request,
         frames: Frames,
     ) -> Result<T, CallError> {
-        let frame = self.call(node, request, frames).await?.try_next().await?;
+        let patience = if self.is_other_shop(node) { SHOP_TIMEOUT } else { CARGO_TIMEOUT };
+        let response = async { self.call(node, request, frames).await?.try_next().await };
+        let frame = timeout(patience, response).await.map_err(internal)??;
         wire::decode_large(&frame.ok_or_else(|| internal("the response is empty"))?.bytes)
             .map_err(internal)
     }

@@ -1,10 +1,11 @@
 //! The site's audit log and its components' logs reach the office.
 
 use serde_json::Value;
+use wattle_tests::TestMesh;
 use wattle_tests::command::{self, Answer};
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use super::trips::meet_in_cell;
 use super::{Gap, bundle, count, node_of};
@@ -83,4 +84,41 @@ async fn the_office_shows_the_logs_of_a_site_and_notices_a_rewritten_audit_log()
     );
     let verified = audit(&gap, &["verify"]).await;
     assert!(verified.code == Some(1) && verified.stdout.contains("contradicted-1"), "{verified:?}");
+}
+
+#[tokio::test]
+async fn a_connected_site_sends_its_audit_log_by_line_through_outages_and_losses() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let ship = mesh.node("ship").label("cell", "ship").start().await;
+    office.sees(&[&ship], PATIENCE).await;
+    office.verb(["bundle", "online", "ship"]).await.ok();
+    let stick = mesh.folder().join("stick");
+    std::fs::create_dir(&stick).unwrap();
+    let mut gap = Gap { office, ship, stick, mesh };
+    let has = async |gap: &Gap, what: &str| {
+        eventually(&format!("the office's copy has {what}"), PATIENCE, async || {
+            let said = audit(gap, &["query", "--what", what]).await;
+            holds(said.code == Some(0) && said.stdout.contains(what), said)
+        })
+        .await;
+    };
+    has(&gap, "started").await;
+
+    // The office loses its copy while it is down. The line then overtakes a stick.
+    gap.office.stop(PATIENCE).await;
+    std::fs::remove_dir_all(gap.office.data().join("bundles/audit")).unwrap();
+    bundle(&gap.ship, "pack", &gap.stick, &[]).await.ok();
+    gap.office.restart().await;
+    has(&gap, "bundle-packed").await;
+    assert!(audit(&gap, &["verify"]).await.ok().contains("entries 1 to"));
+    let said = bundle(&gap.office, "sync", &gap.stick, &[]).await.ok();
+    assert!(!said.contains("WAS CHANGED"), "{said}");
+
+    gap.ship.stop(PATIENCE).await;
+    std::fs::remove_dir_all(gap.ship.data().join("audit")).unwrap();
+    gap.ship.restart().await;
+    gap.office
+        .written("witness-failed", |entry| entry.to_string().contains("contradicted-1"))
+        .await;
 }

@@ -22,14 +22,21 @@ on = { role = "till" }
 per = "cell"
 "#;
 
-/// Runs the stick's script on `machine`, whose node stays on loopback and watches the folder `media` in its home.
-async fn setup(mesh: &TestMesh, machine: &Machine, stick: &Path, flags: &[&str]) -> Answer {
+/// Runs the stick's script on `machine`, whose node stays on loopback and watches the folder `media` in its home. It claims
+/// a label, which a hardened mesh takes away with the first bundle.
+pub(super) async fn setup(
+    mesh: &TestMesh,
+    machine: &Machine,
+    stick: &Path,
+    flags: &[&str],
+) -> Answer {
     let (like, mut command) = (machine.command(&[]), Command::new("sh"));
     command.env_clear().envs(like.get_envs().map(|(name, value)| (name, value.unwrap())));
     let home = like.get_current_dir().unwrap();
     command.current_dir(home).env("PREFIX", home).arg(stick.join("wattle/setup")).args(flags);
     command.args(["--data", "data", "--", "--listen", "127.0.0.1:0", "--no-mdns", "--http", "off"]);
     command.args(["--watch-bundles", "media", "--trust", mesh.publisher().public()]);
+    command.args(["--label", "claimed=yes"]);
     command.arg("--host-directory").arg(mesh.folder().join("nodes-of-ship"));
     command::run(command.into()).await
 }
