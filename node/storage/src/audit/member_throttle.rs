@@ -1,7 +1,8 @@
 //! Throttles the events that a member can trigger at will. A member chooses the names in its calls, and so can invent any
 //! number of kinds. Each therefore has a [`Throttle`] and an allowance of its own, and its flood hides nobody else's events.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::mem::{Discriminant, discriminant};
 use std::time::Instant;
 
 use wattle_contracts::audit::AuditEvent;
@@ -9,7 +10,7 @@ use wattle_contracts::id::NodeId;
 
 use super::throttle::{PERIOD, Throttle};
 
-/// Number of entries that a member may cause at once. It regains one in each [`PERIOD`].
+/// Number of entries of one class that a member may cause at once. It regains one in each [`PERIOD`].
 const ALLOWANCE: u32 = 200;
 
 /// Maximum number of members that are told apart. Further ones share an allowance.
@@ -32,7 +33,8 @@ pub(super) fn member_behind(event: &AuditEvent) -> Option<NodeId> {
 /// Counts the events of each member.
 #[derive(Debug, Default)]
 pub(super) struct MemberThrottle {
-    members: BTreeMap<Option<NodeId>, Account>,
+    /// By member and class of event, so that a flood of refusals can't hide the secrets that the member fetches.
+    members: HashMap<(Option<NodeId>, Discriminant<AuditEvent>), Account>,
 }
 
 #[derive(Debug)]
@@ -48,13 +50,16 @@ struct Account {
 impl MemberThrottle {
     /// Whether `event` is written. Shortens its reason.
     pub(super) fn admits(&mut self, now: Instant, member: NodeId, event: &mut AuditEvent) -> bool {
-        let has_room = self.members.len() < MAX_MEMBERS || self.members.contains_key(&Some(member));
-        let account = self.members.entry(has_room.then_some(member)).or_insert_with(|| Account {
-            since: now,
-            kinds: Throttle::default(),
-            spent: 0,
-            excess: 0,
-        });
+        let class = discriminant(event);
+        let has_room =
+            self.members.len() < MAX_MEMBERS || self.members.contains_key(&(Some(member), class));
+        let account =
+            self.members.entry((has_room.then_some(member), class)).or_insert_with(|| Account {
+                since: now,
+                kinds: Throttle::default(),
+                spent: 0,
+                excess: 0,
+            });
         if account.spent >= ALLOWANCE {
             account.excess = account.excess.saturating_add(1);
             return false;
@@ -73,7 +78,7 @@ impl MemberThrottle {
     /// Summaries of the suppressed events of the members whose period is over, or of all if the log `ends`.
     pub(super) fn counted(&mut self, now: Instant, ends: bool) -> Vec<AuditEvent> {
         let mut counted = Vec::new();
-        self.members.retain(|member, account| {
+        self.members.retain(|(member, _), account| {
             if !ends && now.saturating_duration_since(account.since) < PERIOD {
                 return true;
             }
@@ -118,6 +123,8 @@ mod tests {
 
         assert_eq!(flood(&mut throttle, start, thief, 1000), 200);
         assert_eq!(flood(&mut throttle, start, other, 1), 1);
+        let mut rewritten = AuditEvent::WitnessFailed { node: thief, why: "shorter".into() };
+        assert!(throttle.admits(start, thief, &mut rewritten));
 
         let summary = AuditEvent::Repeated { of: format!("member {thief}"), times: 800 };
         assert_eq!(throttle.counted(start + PERIOD, false), [summary]);
