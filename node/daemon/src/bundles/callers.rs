@@ -84,7 +84,7 @@ impl Bundles {
 
     fn callers_of(&self, request: &Request) -> Callers {
         match request {
-            // The first has only dates and counts. The second concerns only the caller's own log.
+            // A shop of a hardened mesh gets only its own status, and a node sends only its own log.
             Request::Status { .. } | Request::AuditLog(_) => Callers::Members,
             Request::Exchange(..)
             | Request::Save(..)

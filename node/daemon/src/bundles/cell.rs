@@ -229,9 +229,12 @@ impl Bundles {
             match request {
                 Request::Status { counts_records } => {
                     let served = spawn_blocking(move || this.served_sites(counts_records));
-                    respond(
-                        &serde_json::to_vec(&served.await.map_err(internal)??).map_err(internal)?,
-                    )
+                    let mut served = served.await.map_err(internal)??;
+                    if self.is_other_shop(from) {
+                        let own = self.cell_of(from)?;
+                        served.retain(|(_, info)| info.site == own);
+                    }
+                    respond(&serde_json::to_vec(&served).map_err(internal)?)
                 }
                 Request::Exchange(peer, revision) => {
                     let is_newer = self.exchanges.last(&peer).0 > revision;

@@ -74,9 +74,10 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
     for site in ["north", "ship"] {
         let file = mesh.write("secret.txt", format!("secret-of-{site}"));
         let file = file.to_str().unwrap();
-        at_office(&["secret", "put", "chain/keeper", "token", "--site", site, "--file", file])
-            .await
-            .ok();
+        let put = ["secret", "put", "chain/keeper", "token", "--site", site, "--file", file];
+        // A till is on the roster a moment after it has connected.
+        let id = if site == "north" { north.id() } else { office.id() };
+        prints(id.split_at(id.len() - 8).1, async || at_office(&put).await).await;
     }
 
     let program = mesh.write("wrapper", wrapper());
