@@ -119,7 +119,7 @@ mod tests {
         let wrapped = envelope.wrap(b"tea".to_vec());
         let (seven, eight) = ("07".repeat(32), "08".repeat(32));
         let golden =
-            format!("020105010103612f6202{seven}0201fb2c01{eight}010100020000000000746561");
+            format!("020105010103612f6202{seven}0201fb2c01{eight}0101000200000000000000746561");
         assert_eq!(hex::encode(&wrapped[MAGIC.len()..]), golden);
         assert_eq!(Envelope::split(&wrapped), (envelope, &b"tea"[..]));
 

@@ -69,7 +69,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         };
         site.sign_version(guest, update)?;
         site.apply(&office, manifest, &[])?;
-        load::put(gateway, TOTALS, 1, Duration::ZERO).await?;
+        load::put(gateway, sale::TOTALS, 1, Duration::ZERO).await?;
         tokio::time::sleep_until((begun + time * (update + 1) / updates).into()).await;
     }
     let (requests, sold) = clients.await??;

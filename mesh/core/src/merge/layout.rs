@@ -323,7 +323,7 @@ mod tests {
                 // A node that is no writer greets every node that knows it, and not only its links.
                 let greets = |to: usize| {
                     layouts[from].links.contains(&all[to].node)
-                        || (!is_writer(origin) && !(all[to].is_leaf && all[from].is_leaf))
+                        || !(is_writer(origin) || all[to].is_leaf && all[from].is_leaf)
                 };
                 if reached.insert(from) {
                     next.extend(live.iter().filter(|to| {

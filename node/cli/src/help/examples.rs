@@ -84,6 +84,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("node restore", &["wattle node restore /mnt/backup/wattle --data FOLDER"]),
     ("access key new", &["wattle access key new --out publisher.key"]),
     ("access key show", &["wattle access key show publisher.key"]),
+    ("access key to-age", &["wattle access key to-age operator.key --out operator.identity"]),
     (
         "access publisher add",
         &[

@@ -19,6 +19,7 @@ nodes = [
 manifest = "app.toml"
 on = "hq"
 change.component.office = { per = "cell", on.cell = ["hq", "north"], secrets.password.from_node = "password" }
+change.provider.books.writers.cell = ["hq", "north"]
 change.http = [{ component = "till" }, { component = "office", path = "/office" }]
 "#;
 
