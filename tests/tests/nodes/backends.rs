@@ -18,7 +18,7 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) async fn start(mesh: &TestMesh, port: u16) -> Self {
-        let flags = ["--requirepass", "secret", "--appendonly", "yes"];
+        let flags = ["--requirepass", "secret", "--appendonly", "yes", "--appendfsync", "always"];
         Self { server: servers::redis::start(mesh.folder(), port, &flags).await }
     }
 

@@ -341,11 +341,11 @@ fn only_a_site_reports_for_its_store_and_only_the_home_for_a_shared_one() {
         for record in [
             report(&keys[0], ship, RestoreState::NoPoint),
             report(&keys[1], south, RestoreState::Restored),
+            report(&keys[1], ship, RestoreState::Restored),
         ] {
             restores.add_reports(&record.unwrap(), signer, |_| Some(&declared));
         }
         assert_eq!(restores.report(&instance).states[&1], RestoreState::NoPoint);
-        report(&keys[1], ship, RestoreState::Restored).unwrap_err();
 
         let spec = &app.providers[&instance.store.name];
         assert!(may_have_served(&instance, spec, &signer(ship).unwrap(), &cell("hq")));
