@@ -28,7 +28,13 @@ uses = ["books", "prices"]
 wasm = "dispatcher.wasm"
 on = { role = "till", cell = ["north", "south"] }
 per = "cell"
-uses = ["shop", "sales", "lanes"]
+uses = ["shop", "sales"]
+
+[component.scanner]
+wasm = "clerk.wasm"
+on = { role = "till" }
+per = "cell"
+uses = ["shop", "lanes"]
 
 [component.lane]
 wasm = "dispatcher.wasm"
