@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use wattle_contracts::call::CallHeader;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Receipt};
+use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Envelope, Group, Receipt};
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
@@ -201,8 +201,10 @@ impl Messenger {
             }));
         }
         // An operator may have retried a broker's message that was parked for its size.
-        let size = delivery.messages.first().map_or(0, |(_, body)| body.len());
-        if size > MAX_DELIVERED_BODY + MAX_WRAPPING {
+        if let Some((_, body)) = delivery.messages.first()
+            && body.len() > MAX_DELIVERED_BODY + MAX_WRAPPING
+        {
+            let size = Envelope::split(body).1.len();
             let why = Unfit::TooLarge { size, limit: MAX_DELIVERED_BODY };
             let stopped = Some(DeliveryStop::Failed(Reason::Rejected.with(why)));
             return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
