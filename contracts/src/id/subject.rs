@@ -53,7 +53,7 @@ impl SubjectPattern {
         self.0.contains(SITE)
     }
 
-    /// The pattern with `*` in the place of `{site}`.
+    /// The pattern with `{site}` replaced by the wildcard `*`.
     #[must_use]
     pub fn for_any_site(&self) -> Self {
         Self(self.0.replace(SITE, "*").into())

@@ -40,7 +40,7 @@ struct ListedNode {
 
 /// The labels without the hidden ones, in which nodes pass other statements.
 fn visible(labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
-    labels.iter().filter(|(key, _)| !key.starts_with("wattle."))
+    labels.iter().filter(|(key, _)| !key.starts_with(crate::rights::RESERVED_LABEL_PREFIX))
 }
 
 fn sites_of(labels: &Labels) -> impl Iterator<Item = GroupSite> {

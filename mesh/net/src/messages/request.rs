@@ -40,10 +40,8 @@ impl Messenger {
         let groups = self.reach().recipients(from, &subject);
         let groups = groups.map_err(|why| RequestFailure::NotAllowed.because(why))?;
         self.count_live_published();
-        let (request, deadline) = (
-            Arc::new(SharedMessage::new(message, trace).published(from)),
-            Instant::now() + timeout,
-        );
+        let request = Arc::new(SharedMessage::new(message, trace).published(from));
+        let deadline = Instant::now() + timeout;
         // Spawned, so that the first reply does not cancel the delivery to other groups.
         let ask = |group| {
             let (messenger, request) = (self.clone(), Arc::clone(&request));

@@ -3,13 +3,11 @@
 use anyhow::{Context as _, Result, bail};
 use tokio::time::timeout;
 use wattle_contracts::id::{CellName, Labels, MeshId, SiteName};
+use wattle_mesh_core::rights::RESERVED_LABEL_PREFIX;
 use wattle_node_api::{Client, SitesReply};
 
 use super::LOCAL_NODE_TIMEOUT;
 use crate::site::{fetch_roster, quoted, record_name};
-
-/// The start of the labels in which nodes announce their name and version.
-const RESERVED_PREFIX: &str = "wattle.";
 
 /// A label that no node could use.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +16,7 @@ pub(crate) enum LabelError {
     Form,
     #[error("it contains a control character")]
     Control,
-    #[error("keys that start with `{RESERVED_PREFIX}` are reserved")]
+    #[error("keys that start with `{RESERVED_LABEL_PREFIX}` are reserved")]
     Reserved,
 }
 
@@ -31,7 +29,7 @@ pub(crate) fn bound_label(text: &str) -> Result<(String, String), LabelError> {
         Err(LabelError::Form)
     } else if key.chars().chain(value.chars()).any(char::is_control) {
         Err(LabelError::Control)
-    } else if key.starts_with(RESERVED_PREFIX) {
+    } else if key.starts_with(RESERVED_LABEL_PREFIX) {
         Err(LabelError::Reserved)
     } else {
         Ok((key.into(), value.into()))

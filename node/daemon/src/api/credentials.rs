@@ -141,7 +141,11 @@ fn is_open_to(invitation: &Invitation, key: OperatorKey, rights: &Rights, now: U
 /// The credential of a request, if there is exactly one, and it has this `scheme`.
 fn authorization<'h>(headers: &'h HeaderMap, scheme: &str) -> Option<&'h str> {
     let mut all = headers.get_all(header::AUTHORIZATION).iter();
-    let (only, None) = (all.next()?, all.next()) else { return None };
+    let only = all.next()?;
+    if all.next().is_some() {
+        return None;
+    }
+
     let (named, credential) = only.to_str().ok()?.split_once(' ')?;
     named.eq_ignore_ascii_case(scheme).then(|| credential.trim())
 }
