@@ -39,7 +39,7 @@ pub use self::leader_call::{AttemptFailure, LeaderCall};
 pub use self::leader_search::{Leader, LeaderSearch};
 pub use self::reports::has_lost_entries;
 pub use self::restored_mesh::{RestoredMesh, RestoredPeer};
-pub use self::writers::{Writers, is_open_to_sites};
+pub use self::writers::{Writers, is_open_to_sites, lacks_writers};
 use crate::consensus::{Placement, Seat, Standing};
 use crate::desired_state::DesiredState;
 

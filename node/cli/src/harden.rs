@@ -177,24 +177,35 @@ impl HardeningPlan {
     /// The parts through which a site that is not central can still affect the others.
     fn exposure(&self) -> String {
         let stores = self.parts(SharedKind::StoreWithoutWriters).map(|store| store.id.to_string());
-        let components = self.parts(SharedKind::Component).filter_map(|component| {
-            let others = &component.sites - &self.settings.central;
-            (!others.is_empty()).then(|| format!("{}, at {}", component.id, self.names(&others)))
-        });
-
-        let stores = section(
+        let mut text = section(
             "These shared stores have no `writers`, so any site that holds or uses one can change it:",
             stores,
         );
-        let components = section(
-            "These components serve all sites, and may run outside the central ones. Confine them with `on`, or at least apply their apps again:",
-            components,
+        text += &section(
+            "These components serve several sites, and may run outside the central ones. Confine them with `on`, or at least apply their apps again:",
+            self.outside_central(SharedKind::Component),
         );
-        let mut text = stores + &components;
+        text += &section(
+            "These providers may run outside the central sites, with their servers' logins. Confine them with `on`:",
+            self.outside_central(SharedKind::ExternalBackend),
+        );
+        text += &section(
+            "These components may publish the same subjects at every site. Put `{site}` into the subjects, or check `origin` in their handlers:",
+            self.outside_central(SharedKind::UnboundPublisher),
+        );
+
         if self.settings.central.contains(&CellName::default()) {
             let _ = writeln!(text, "warning: {DEFAULT_IS_CENTRAL}");
         }
         text
+    }
+
+    /// A line for each part of this kind that a site which is not central may hold.
+    fn outside_central(&self, kind: SharedKind) -> impl Iterator<Item = String> {
+        self.parts(kind).filter_map(|part| {
+            let others = &part.sites - &self.settings.central;
+            (!others.is_empty()).then(|| format!("{}, at {}", part.id, self.names(&others)))
+        })
     }
 
     fn summary(&self) -> String {

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, ComponentId, LabelCondition as _, LabelSelector, LocalName};
-use wattle_contracts::record::App;
+use wattle_contracts::id::{CellName, ComponentId, LabelCondition as _, LabelSelector, LocalName, SubjectPattern};
+use wattle_contracts::record::{App, ProviderKind};
 
 use super::Roster;
+use crate::stores::lacks_writers;
 
 /// A part of an app that no single site owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,10 @@ pub struct SharedPart {
 pub enum SharedKind {
     /// A component, with its secrets and grants.
     Component,
+    /// A provider that connects to an external server, with its login.
+    ExternalBackend,
+    /// A component of each site that may publish the same subjects at all of them.
+    UnboundPublisher,
     /// A store that does not name its writers.
     StoreWithoutWriters,
     /// The tiebreaker or the history of each site's store.
@@ -41,20 +46,43 @@ impl Roster {
             SharedPart { id: ComponentId::new(app.name.clone(), name.clone()), kind, sites }
         };
 
-        let components = app.components.iter().filter(|(_, spec)| spec.per.is_none());
-        let mut parts: Vec<_> =
-            components.map(|(name, spec)| part(name, SharedKind::Component, &spec.on)).collect();
+        let mut parts = Vec::new();
+        for (name, spec) in &app.components {
+            if spec.per.as_deref() != Some(CellName::LABEL) {
+                parts.push(part(name, SharedKind::Component, &spec.on));
+            } else if has_unbound_subjects(app, name) {
+                parts.push(part(name, SharedKind::UnboundPublisher, &spec.on));
+            }
+        }
 
-        for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_stateful()) {
+        for (name, spec) in &app.providers {
             if spec.per.as_deref() == Some(CellName::LABEL) {
                 let tiebreaker = spec.replication.iter().flat_map(|it| &it.tiebreaker);
                 let keepers = tiebreaker.chain(spec.history().map(|history| &history.on));
                 parts.extend(keepers.map(|on| part(name, SharedKind::KeeperOfSites, on)));
-            } else if spec.per.is_none() && spec.writers.is_none() {
+            } else if lacks_writers(spec) {
                 parts.push(part(name, SharedKind::StoreWithoutWriters, &spec.on));
+            } else if matches!(&spec.kind, ProviderKind::Backend(backend) if !backend.is_embedded()) {
+                parts.push(part(name, SharedKind::ExternalBackend, &spec.on));
             }
         }
         parts.dedup();
         parts
     }
+}
+
+/// Whether `component` has a link to the mesh's messages that neither it nor its provider binds to `{site}`.
+fn has_unbound_subjects(app: &App, component: &LocalName) -> bool {
+    // An empty list restricts nothing.
+    let are_bound = |subjects: &[SubjectPattern]| {
+        !subjects.is_empty() && subjects.iter().all(SubjectPattern::is_site_bound)
+    };
+
+    let mut links = app.links.iter().filter(|link| link.from == *component);
+    links.any(|link| match app.providers.get(&link.to).map(|spec| &spec.kind) {
+        Some(ProviderKind::Messaging { subjects }) => {
+            !are_bound(subjects) && !are_bound(&link.options.grant.subjects)
+        }
+        _ => false,
+    })
 }

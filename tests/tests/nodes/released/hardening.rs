@@ -93,6 +93,7 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
     for part in ["operator's key", "cell=south", "no `writers`", "chain/books", "--yes"] {
         assert!(listed.stderr.contains(part), "{part}: {listed:#?}");
     }
+    assert!(listed.stderr.contains("handlers:\n  chain/till, at north, south"), "{listed:#?}");
 
     // One shop is switched off meanwhile, and no sale of the other may fail.
     assert!(south.stop(PATIENCE).await.success());
