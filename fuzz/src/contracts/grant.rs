@@ -1,4 +1,4 @@
-//! Grants and their patterns for hosts, names, subjects and paths.
+//! Grants and their patterns for hosts, origins, names, subjects and paths.
 
 use wattle_contracts::id::{ComponentId, Digest, Subject, SubjectPattern};
 use wattle_contracts::record::{
@@ -18,6 +18,7 @@ pub fn holds(data: &[u8]) {
     host(pattern, text, port);
     subject(pattern, text);
     route(pattern, text);
+    origin(pattern, text);
     name(pattern, text);
     narrowed(pattern, text, more, port);
 }
@@ -78,6 +79,22 @@ fn route(path: &str, asked: &str) {
         assert!(asked.get(path.len()).is_none_or(|next| *next == b'/'), "half a segment");
     }
     let _ = route.exactness();
+}
+
+fn origin(allowed: &str, origin: &str) {
+    let open = HttpRoute::from_pattern("web".parse().unwrap(), "/");
+    let route = HttpRoute { origins: vec![allowed.into()], ..open };
+    if !route.allows_origin(origin) {
+        return;
+    }
+
+    let allowed = allowed.to_ascii_lowercase();
+    let origin = origin.to_ascii_lowercase();
+    if allowed != origin {
+        let (scheme, parent) = allowed.split_once("://*").unwrap();
+        let host = origin.strip_prefix(&format!("{scheme}://")).unwrap();
+        assert!(host.strip_suffix(parent).is_some_and(|subdomain| !subdomain.is_empty()));
+    }
 }
 
 fn name(pattern: &str, text: &str) {
@@ -160,6 +177,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "orders.eu.placed\norders.eu.placed\n1\n[method]bucket.get",
         "/api/\n/api/x\n80\nget",
         "store-*\nstore-eu\n80\nget",
+        "https://*.example.com\nHTTPS://shop.example.com",
         "eu/\ncarts\n80\neu/1",
         "get\n[method]bucket.get\n80\nget",
     ]

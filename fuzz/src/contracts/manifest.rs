@@ -54,6 +54,7 @@ wasm = "ledger.wasm"
 [provider.store]
 contract = "wasi:keyvalue"
 on = { role = "store" }
+writers = { role = "store" }
 
 [provider.cache]
 contract = "wasi:keyvalue"
@@ -66,7 +67,7 @@ hosts = ["*.example.com"]
 
 [provider.news]
 contract = "wattle:messaging"
-subjects = ["orders.>"]
+subjects = ["orders.>", "sales.{site}"]
 
 [[link]]
 from = "basket"
@@ -107,6 +108,7 @@ hedge = "50ms"
 component = "basket"
 host = "shop.example"
 path = "/api"
+origins = ["HTTPS://*.Shop.example:443/", "http://[0::1]:8080"]
 
 [[subscribe]]
 component = "ledger"

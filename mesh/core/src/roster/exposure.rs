@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, ComponentId, LabelCondition as _, LabelSelector, LocalName, SubjectPattern};
+use wattle_contracts::id::{
+    CellName, ComponentId, LabelCondition as _, LabelSelector, LocalName, SubjectPattern,
+};
 use wattle_contracts::record::{App, ProviderKind};
 
 use super::Roster;
@@ -62,7 +64,8 @@ impl Roster {
                 parts.extend(keepers.map(|on| part(name, SharedKind::KeeperOfSites, on)));
             } else if lacks_writers(spec) {
                 parts.push(part(name, SharedKind::StoreWithoutWriters, &spec.on));
-            } else if matches!(&spec.kind, ProviderKind::Backend(backend) if !backend.is_embedded()) {
+            } else if matches!(&spec.kind, ProviderKind::Backend(backend) if !backend.is_embedded())
+            {
                 parts.push(part(name, SharedKind::ExternalBackend, &spec.on));
             }
         }

@@ -53,13 +53,17 @@ impl<'a> Writers<'a> {
 
 /// Whether `spec` is a store that several sites share, and that has no `writers`.
 pub fn lacks_writers(spec: &ProviderSpec) -> bool {
-    spec.kind.is_stateful() && spec.writers.is_none() && spec.per.as_deref() != Some(CellName::LABEL)
+    spec.kind.is_stateful()
+        && spec.writers.is_none()
+        && spec.per.as_deref() != Some(CellName::LABEL)
 }
 
 /// Whether the provider `name` of `app` [lacks writers](lacks_writers), and a site that is not central can hold it, or change
 /// it through a link.
 pub fn is_open_to_sites(app: &App, name: &LocalName, hardening: &Hardening) -> bool {
-    let Some(spec) = app.providers.get(name).filter(|spec| lacks_writers(spec)) else { return false };
+    let Some(spec) = app.providers.get(name).filter(|spec| lacks_writers(spec)) else {
+        return false;
+    };
 
     let is_central = |site: &String| hardening.central.iter().any(|one| one.as_str() == site);
     let tiebreaker = spec.replication.as_ref().and_then(|it| it.tiebreaker.as_ref());
