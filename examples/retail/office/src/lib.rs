@@ -51,6 +51,11 @@ fn totals() -> Result<String> {
 fn book(sale: messages::Message) -> Result<()> {
     let shop = sale.subject.trim_start_matches("sales.");
     let row: Vec<&str> = [shop].into_iter().chain(sale.text()?.split(' ')).collect();
+
+    // A stolen till can send any body, and a huge amount would overflow the query that totals all shops.
+    if !matches!(row[..], [_, _, _, _, cents] if cents.parse::<u32>().is_ok()) {
+        return messages::reject("expected a receipt, a day, an item and a price in cents");
+    }
     sql::open("default")?.execute(BOOK, row.as_slice()).map(drop)
 }
 

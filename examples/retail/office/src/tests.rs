@@ -45,7 +45,9 @@ fn complete_sales_are_totalled_for_each_shop() -> Result<()> {
     book(Message::new("sales.south", "a 2026-03-01 tea 238"))?;
     book(Message::new("sales.north", "b 2026-03-01 tea 238"))?;
     book(Message::new("sales.north", "c 2026-03-02 jam 100"))?;
-    assert!(book(Message::new("sales.north", "d 2026-03-02")).is_err());
+    for rest in ["", " tea -99999", " tea 9223372036854775807"] {
+        assert!(book(Message::new("sales.north", format!("d 2026-03-02{rest}"))).is_err());
+    }
     assert_eq!(testing::request(route, "GET", "/office", "")?.body(), "north 2 338\nsouth 1 238\n");
     Ok(())
 }

@@ -259,6 +259,7 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("retail_office"),
         may_import: &[
             "wasi:",
+            "wattle:messaging/delivery@0.2.0",
             "wattle:messaging/types@0.1.0",
             "wattle:secrets/",
             "wattle:sql/",
