@@ -9,11 +9,11 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones:
-  results    sale hardened across same-node http websockets durable blobs bodies stores sql messages later
+  results    sale across same-node http websockets durable blobs bodies stores sql messages later
              adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
   history    copies history-sales restore import all-sites
   lines      tcp quiet quiet-30 thin satellite
-             replicas merge idle-stores new-replica backlog bundles
+             replicas merge idle-stores new-replica backlog bundles hardened
 `results`, `history` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER, WATTLE_ETCD and WATTLE_LITESTREAM name the programs to compare with; else they are the system's.
@@ -21,9 +21,8 @@ WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with 
 A run without --quick writes each section of tests/benches/mesh/results.md of which it has measured all rows.";
 
 /// The rows of the section "Results".
-const RESULTS: [&str; 24] = [
+const RESULTS: [&str; 23] = [
     "sale",
-    "hardened",
     "across",
     "same-node",
     "http",
@@ -48,7 +47,7 @@ const RESULTS: [&str; 24] = [
     "idle",
 ];
 
-const OTHER_ROWS: [&str; 2] = ["bundles", "soak"];
+const OTHER_ROWS: [&str; 3] = ["bundles", "hardened", "soak"];
 
 /// The mode of this process.
 pub(crate) enum Command {

@@ -67,7 +67,7 @@ async fn compare(
 
     let ours = async || round(&hardened).await;
     let rounds =
-        in_turns(options.pick(16, 1), ours, async || round(&plain).await.map(Some)).await?;
+        in_turns(options.pick(40, 1), ours, async || round(&plain).await.map(Some)).await?;
     report.compare(compared(what, &rounds, TARGET, ""));
     Ok(())
 }

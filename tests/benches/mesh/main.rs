@@ -103,8 +103,9 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("sale") {
         sale::measure(options, &mut report).await?;
     }
+    let mut hardening = Report::default();
     if options.wants("hardened") {
-        hardened::measure(options, &mut report).await?;
+        hardened::measure(options, &mut hardening).await?;
     }
     if options.wants("across") {
         across::measure(options, &mut report).await?;
@@ -186,6 +187,7 @@ async fn measure(options: &Options) -> Result<()> {
     for (section, report, is_complete) in [
         ("Results", report, options.measures_results()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
+        ("Hardening", hardening, options.measures_all(&["hardened"])),
         ("Bundles", carried, options.measures_all(&["bundles"])),
         ("History and copies", followed, options.measures_all(&history::ROWS)),
         ("Lines", over_lines, lines.is_ok() && options.measures_all(&lines::ROWS)),
