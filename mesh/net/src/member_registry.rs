@@ -11,6 +11,7 @@ use wattle_contracts::id::{CellName, InviteKey, MeshId, NodeId};
 use wattle_contracts::record::{MembershipRecord, Record, RecordBody, RecordKey, Right};
 use wattle_contracts::trust::{NodeCertificate, NodeCertificateError, UnixMillis};
 use wattle_contracts::wire;
+use wattle_mesh_core::records::CertificateRank;
 use wattle_mesh_core::replicator::Host;
 use wattle_mesh_core::rights::{BoundLabels, NotAMember, Rights, Verifier};
 use wattle_mesh_core::roster::Descriptions;
@@ -333,9 +334,7 @@ impl MemberRegistry {
             rights.admitted(certificate.body.node).map(|admitted| &admitted.first_certificate);
         let is_known = match (invite_key(&certificate), known) {
             (Some(_), Some(came)) if rights.is_hardened() => {
-                let invited =
-                    |one: &NodeCertificate| one.invitation.as_ref().map(|it| it.body.issued);
-                invited(came) >= invited(&certificate)
+                !CertificateRank::of(&certificate).is_invited_after(CertificateRank::of(came))
             }
             (Some(invitation), Some(came)) => {
                 invite_key(came) == Some(invitation) || came.body.issued >= certificate.body.issued

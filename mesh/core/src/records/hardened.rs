@@ -7,10 +7,32 @@ use std::cmp::Ordering;
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{Record, RecordBody, RecordKey};
+use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 
 use super::scopes::{RecordScope, Selection};
 use super::{RecordRefusal, Records};
 use crate::rights::Rights;
+
+/// The order of one node's memberships in a hardened mesh. The greatest is current.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CertificateRank {
+    /// The date that the authority has signed. It comes first, because an invited node dates its own certificate.
+    invited: Option<UnixMillis>,
+    issued: UnixMillis,
+}
+
+impl CertificateRank {
+    /// The rank of a membership with this first `certificate`.
+    pub fn of(certificate: &NodeCertificate) -> Self {
+        let invited = certificate.invitation.as_ref().map(|it| it.body.issued);
+        Self { invited, issued: certificate.body.issued }
+    }
+
+    /// Whether it is of a later invitation than `other`. Nothing else changes a member's labels.
+    pub fn is_invited_after(self, other: Self) -> bool {
+        self.invited > other.invited
+    }
+}
 
 impl Records {
     /// The rights, if the mesh is hardened.
@@ -48,12 +70,9 @@ impl Records {
     /// The order of `body` and the `known` one by their certificates, if they are memberships. It precedes the order of their
     /// versions: any member may record a certificate, and could otherwise bring back the labels of an earlier invitation.
     pub(super) fn certificate_order(&self, body: &RecordBody, known: &Record) -> Ordering {
-        let rank = |body: &RecordBody| {
-            let RecordBody::Membership(admitted) = body else { return None };
-            let certificate = &admitted.first_certificate;
-            // A node dates its own certificate, so the date that the authority has signed comes first.
-            let invited = certificate.invitation.as_ref().map(|it| it.body.issued);
-            Some((invited, certificate.body.issued))
+        let rank = |body: &RecordBody| match body {
+            RecordBody::Membership(admitted) => Some(CertificateRank::of(&admitted.first_certificate)),
+            _ => None,
         };
         if self.hardened().is_some() { rank(body).cmp(&rank(&known.body)) } else { Ordering::Equal }
     }
