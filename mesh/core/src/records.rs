@@ -73,6 +73,7 @@ mod site_wait;
 #[cfg(test)]
 mod tests;
 
+pub use future::MAX_REPORT_LEAD;
 pub use hardened::CertificateRank;
 pub use leaf_mark::{is_scoped, leaf_of};
 pub use leaves::FOREIGN_REPORT_LIFETIME;

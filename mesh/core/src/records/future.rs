@@ -29,6 +29,10 @@ use crate::time::Time;
 /// Delay before a correction is written, and between attempts. A node that has just connected learns the time first.
 const CORRECTION_DELAY: Duration = Duration::from_secs(1);
 
+/// Maximum lead of a report in a hardened mesh. The limit moves with the clock, so that every accepted version soon has
+/// successors. With a fixed date, a thief could make a neighbour sign the last version of their summary, which no revocation drops.
+pub const MAX_REPORT_LEAD: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
+
 /// An index of the corrections among the records.
 #[derive(Debug, Default)]
 pub(super) struct Corrections {
@@ -90,7 +94,7 @@ impl Records {
     pub(super) fn check_date(&self, wall: UnixMillis, record: &Record) -> Result<(), TooFarAhead> {
         let at = record.version.at;
         if self.is_exempt_from_dates(record) {
-            return if at.millis <= ClockCorrection::LATEST.0 {
+            return if at.millis <= wall.plus(MAX_REPORT_LEAD).0 {
                 Ok(())
             } else {
                 clock::check(wall, at)

@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use wattle_contracts::control::RecordMessage;
 use wattle_mesh_core::cells::role::CellRole;
-use wattle_mesh_core::records::{Limits, Output, Records};
+use wattle_mesh_core::records::{Limits, MAX_REPORT_LEAD, Output, Records};
 
 use super::*;
 
@@ -199,4 +199,37 @@ fn the_clock_of_a_site_counts_only_there() {
     network.give_all(&write(OFFICE, correction.to_record(id(OFFICE))));
     network.run(3);
     assert_eq!(network.holders(&early).len(), SITES.len());
+}
+
+#[test]
+fn a_summary_with_the_last_date_can_be_replaced_and_ends_with_its_writer() {
+    let mut network = Network::new(1);
+    network.give_all(&chain().pop().unwrap());
+    let dated = |date: UnixMillis| {
+        let (about, body) = summary(LIAR, LIAR, CellRole::Plain);
+        Record::sign(&key(LIAR), about, Hlc { millis: date.0, counter: u32::MAX }, body).unwrap()
+    };
+    let last = dated(NOW.plus(MAX_REPORT_LEAD));
+    network.give_all(&last);
+    network.give_all(&dated(ClockCorrection::LATEST));
+    assert_eq!(network.holders(&last).len(), SITES.len());
+
+    let next = network.nodes[SOUTH].causal_context(NOW, &RecordKey::Cell(site(SOUTH)));
+    assert_eq!(next.at.millis, NOW.0, "the date stays with that key");
+
+    let later = NOW.plus(Duration::from_secs(1));
+    let (about, body) = summary(2, LIAR, CellRole::Plain);
+    let neighbour = &mut network.nodes[2];
+    let honest = neighbour.sign(later, &key(2), about, body).unwrap();
+    neighbour.put(Time::ZERO, later, honest, &mut network.rng, &mut Vec::new()).unwrap();
+
+    let retained = Rights::to_retain(id(LIAR), [&last]);
+    let body = RecordBody::Revocation(Revocation { reason: String::new(), retained });
+    network.give_all(&write(AUTHORITY, (RecordKey::Revocation(Revoked::Node(id(LIAR))), body)));
+    network.give_all(&last);
+    assert!(network.holders(&last).is_empty());
+
+    let ordinary = write(2, summary(2, LIAR, CellRole::Plain));
+    network.give(OFFICE, &ordinary);
+    assert_eq!(network.holders(&ordinary), [OFFICE]);
 }
