@@ -75,6 +75,20 @@ impl ReportKind {
         matches!(self, Self::ClockCorrection | Self::RelabelledHomes | Self::PilotVerdicts)
     }
 
+    /// Whether these reports may quote an app's data: an error of a component or a database, or the differences of a restore.
+    pub fn is_private(self) -> bool {
+        match self {
+            Self::Drain | Self::Restores | Self::TimerRuns | Self::UpdateVerdicts | Self::Upgrade => true,
+            Self::ClockCorrection
+            | Self::Homes
+            | Self::RelabelledHomes
+            | Self::PilotVerdicts
+            | Self::ResealedKeys
+            | Self::StoreEpochs
+            | Self::UpgradeOutcome => false,
+        }
+    }
+
     /// The key of the report of `node`.
     pub fn key(self, node: NodeId) -> RecordKey {
         self.key_named(node.to_string())

@@ -59,6 +59,7 @@ mod limits;
 mod metered_peers;
 mod output;
 mod peer_progress;
+mod private_reports;
 mod ranges;
 mod read;
 mod reconcile;

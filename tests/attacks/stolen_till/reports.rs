@@ -145,6 +145,15 @@ async fn a_report_counts_only_for_the_site_of_its_writer() {
         office.written("record-refused", |entry| entry["why"].to_string().contains(why)).await;
     }
 
+    // The liar's own node marks them for north, which keeps these kinds from south.
+    for kind in ReportKind::ALL.iter().filter(|kind| kind.is_private()) {
+        let mut report = about_south(*kind, id(south), &trial);
+        if let RecordBody::Open(open) = &mut report {
+            let fields = open.bytes.strip_prefix(b"{").unwrap();
+            open.bytes = [br#"{"@leaf":"south","#.as_slice(), fields].concat();
+        }
+        push(&chain, kind.key(thief), report);
+    }
     eventually("the lies have reached south", PATIENCE, async || {
         let held = current(south, &ReportKind::UpdateVerdicts.key(thief)).await;
         holds(held.is_object(), held)

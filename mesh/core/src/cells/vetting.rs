@@ -69,7 +69,7 @@ impl VettedSummaries {
 }
 
 /// The signed facts against which a summary is checked.
-struct Judge<'a> {
+pub(crate) struct Judge<'a> {
     rights: &'a Rights,
     declared: &'a [Arc<Record>],
     workloads: Workloads,
@@ -77,7 +77,7 @@ struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    fn new(rights: &'a Rights, declared: &'a [Arc<Record>]) -> Self {
+    pub(crate) fn new(rights: &'a Rights, declared: &'a [Arc<Record>]) -> Self {
         let workloads = Workloads::of(declared.iter().map(Arc::as_ref));
         let offline = OfflineSites::of(declared.iter().map(Arc::as_ref));
         Self { rights, declared, workloads, offline }
@@ -105,10 +105,11 @@ impl<'a> Judge<'a> {
     }
 
     fn may_be_hub(&self, cell: &CellName, summary: &Summary) -> bool {
-        if !self.workloads.has_per_cell() || self.offline.is_via(cell) {
-            return true;
-        }
+        !self.workloads.has_per_cell() || self.offline.is_via(cell) || self.has_shared_work(cell, summary)
+    }
 
+    /// Whether the bound labels of a node of `cell` select it for work that other sites use.
+    pub(crate) fn has_shared_work(&self, cell: &CellName, summary: &Summary) -> bool {
         listing::entries(summary, UnixMillis(0)).iter().any(|(member, _)| {
             let holds = |store: &ComponentId| {
                 let mut apps = self.declared.iter().filter_map(|record| record.app());
@@ -119,7 +120,7 @@ impl<'a> Judge<'a> {
             };
             let labels = self.rights.labels_of(member.node, &member.labels);
             let work = self.workloads.work_of([(member.node, &labels)]);
-            work.max(self.workloads.announced_work(holds)) >= CellWork::Home
+            self.rights.is_at(member.node, cell) && work.max(self.workloads.announced_work(holds)) >= CellWork::Home
         })
     }
 }

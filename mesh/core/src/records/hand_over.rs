@@ -137,7 +137,8 @@ impl Records {
         let mut receipts = Vec::new();
         for (id, at) in std::mem::take(lines) {
             let held = self.set.ranges.get(&id);
-            match held.filter(|held| self.is_misplaced(&held.record)).cloned() {
+            let is_leaving = |held: &&Element| self.is_misplaced(&held.record) || self.is_replaced_in_private(&held.record, at);
+            match held.filter(is_leaving).cloned() {
                 None => lines.push((id, at)),
                 Some(held) if held.record.version.at > at => {}
                 Some(_) if self.leaves.hand_over.is_confirmed(&id, at) => {}
@@ -196,7 +197,7 @@ impl Records {
         out.push(Output::Changed { key, previous });
     }
 
-    fn send_receipt_lines(&self, to: NodeId, lines: Vec<(ElementId, Hlc)>, out: &mut Vec<Output>) {
+    pub(super) fn send_receipt_lines(&self, to: NodeId, lines: Vec<(ElementId, Hlc)>, out: &mut Vec<Output>) {
         for lines in self.batches(lines, |_| LINE_BYTES) {
             out.push(Output::Send { to, message: RecordMessage::Have(lines) });
         }

@@ -1,6 +1,7 @@
 //! The replication of records in a hardened mesh.
 //!
-//! A cell states its own role, so the role decides only which reports it gets. The records that are addressed to a site go to
+//! A cell states its own role, so the role decides only which reports it gets, except for the
+//! [private ones](super::private_reports). The records that are addressed to a site go to
 //! that site and to the central ones, by the roster. Two nodes leave those that either may not hold out of their comparisons.
 
 use std::cmp::Ordering;
@@ -54,7 +55,8 @@ impl Records {
     pub(super) fn selection_with(&self, peer: NodeId) -> Selection {
         let reports = self.scope_with(peer);
         let addressed = reports.clone().and(self.clearance(self.me)).and(self.clearance(peer));
-        Selection { reports, addressed }
+        let private = reports.clone().and(self.private_clearance(self.me)).and(self.private_clearance(peer));
+        Selection { reports, private, addressed }
     }
 
     /// Whether the roster lets `peer` have the records that are addressed to `site`.
@@ -92,7 +94,7 @@ impl Records {
 
     /// The addressed records that `node` may hold. One that is not recorded yet is sent none, but is compared with as a node
     /// of the cell that it has announced. Otherwise it would conclude that its site has none.
-    fn clearance(&self, node: NodeId) -> RecordScope {
+    pub(super) fn clearance(&self, node: NodeId) -> RecordScope {
         let Some(rights) = self.hardened() else { return RecordScope::All };
         let cell = self.leaves.cells.get(&node).unwrap_or(&self.leaves.cell);
         let is_new = !rights.is_recorded(node);

@@ -52,6 +52,8 @@ pub(super) struct LeafState {
     /// The time since which this node has held reports outside its scope.
     foreign_since: Option<Time>,
     pub(super) hand_over: HandOver,
+    /// The hubs that get the private reports of all leaves, although they are not central.
+    pub(super) working_hubs: BTreeSet<CellName>,
 }
 
 impl LeafState {
@@ -90,7 +92,7 @@ impl Records {
 
     /// A hash of the records within `scope`.
     pub fn root_within(&mut self, scope: &RecordScope) -> [u8; 32] {
-        self.root_of(&Selection { reports: scope.clone(), addressed: scope.clone() })
+        self.root_of(&Selection { reports: scope.clone(), private: scope.clone(), addressed: scope.clone() })
     }
 
     pub(super) fn root_of(&mut self, selection: &Selection) -> [u8; 32] {
@@ -103,7 +105,7 @@ impl Records {
         let own = &self.leaves.cell;
         record.version.writer != self.me
             && leaf_of(record).is_some_and(|leaf| leaf != *own)
-            && (self.scope_of(own) != RecordScope::All || self.is_misplaced(record))
+            && (self.scope_of(own) != RecordScope::All || self.is_misplaced(record) || self.is_withheld_from(self.me, record))
     }
 
     /// The records that this node and `peer` both hold by the roles of their cells.
@@ -235,6 +237,8 @@ impl Records {
             return Vec::new();
         }
         self.leaves.next_check = now.plus(SYNC_INTERVAL);
+        self.leaves.working_hubs = self.find_working_hubs();
+
         let Some(role) = self.own_role() else { return Vec::new() };
         self.drop_foreign(now, out);
         if role == CellRole::Leaf || self.is_confined(self.me) {
@@ -276,8 +280,8 @@ impl Records {
     }
 
     fn drop_foreign(&mut self, now: Time, out: &mut Vec<Output>) {
-        let is_leaf = self.own_role() == Some(CellRole::Leaf);
-        let others = self.set.scopes.outside(&self.leaves.cell).take_while(|_| is_leaf);
+        let may_have_any = self.own_role() == Some(CellRole::Leaf) || self.private_clearance(self.me) != RecordScope::All;
+        let others = self.set.scopes.outside(&self.leaves.cell).take_while(|_| may_have_any);
         let reports = others.map(|(_, one)| &one.record).filter(|one| is_scoped(&one.key));
         let foreign = reports.filter(|record| self.is_foreign(record));
         let foreign: Vec<RecordKey> = foreign.map(|record| record.key.clone()).collect();

@@ -343,6 +343,7 @@ impl Records {
             send.extend(asked.map(|(id, _)| (id, ())).filter(|(id, ())| !older_here.contains(id)));
         }
         self.want(now, wall, from, want, out);
+        self.announce_withheld(from, send.keys(), out);
         self.send(from, send.into_keys(), out);
     }
 

@@ -7,6 +7,7 @@ use wattle_contracts::id::CellName;
 use wattle_contracts::record::{RecordBody, RecordKey};
 
 use super::leaf_mark::{is_scoped, leaf_of};
+use super::private_reports::is_private;
 use super::ranges::{ALL, Element, Kind, Ranges};
 use crate::cells::role::CellRole;
 
@@ -48,7 +49,9 @@ impl RecordScope {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) reports: RecordScope,
-    /// The scope of the addressed records. It is that of the reports, or in a hardened mesh a part of it.
+    /// The scope of the private reports. It is that of the others, or in a hardened mesh a part of it.
+    pub(super) private: RecordScope,
+    /// The scope of the addressed records, which lies within both.
     pub(super) addressed: RecordScope,
 }
 
@@ -56,19 +59,26 @@ impl Selection {
     /// Whether it has `element`, which belongs to `leaf`.
     fn has(&self, element: &Element, leaf: Option<&CellName>) -> bool {
         leaf.is_none_or(|leaf| {
-            let scope =
-                if is_scoped(&element.record.key) { &self.reports } else { &self.addressed };
+            let scope = match &element.record.key {
+                key if is_private(key) => &self.private,
+                key if is_scoped(key) => &self.reports,
+                _ => &self.addressed,
+            };
             scope.includes(leaf)
         })
     }
 
     fn breadth(&self) -> Breadth {
-        if self.reports == RecordScope::All { Breadth::AllReports } else { Breadth::OneLeaf }
+        match (&self.reports, &self.private) {
+            (_, RecordScope::All) => Breadth::AllReports,
+            (RecordScope::All, _) => Breadth::PublicReports,
+            _ => Breadth::OneLeaf,
+        }
     }
 
     /// The only leaf in whose records it exceeds another selection of its breadth.
     fn leaf(&self) -> Option<&CellName> {
-        self.reports.leaf().or(self.addressed.leaf())
+        self.reports.leaf().or(self.private.leaf()).or(self.addressed.leaf())
     }
 }
 
@@ -76,6 +86,7 @@ impl Selection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Breadth {
     OneLeaf,
+    PublicReports,
     AllReports,
 }
 

@@ -23,7 +23,7 @@ use super::{Declared, Outcome, Rollouts, on_trial};
 /// Number of failed trials that a verdict remembers.
 const MAX_FAILED_TRIALS: usize = 8;
 
-/// The failure that a pilot reports to all sites, if the real one may contain one of its values.
+/// The failure that a pilot reports to all sites, if the real one may contain one of its values, or the mesh is hardened.
 const WITHHELD_REASON: &str = "run `wattle status` at a central site for the reason";
 
 /// The trial in this node's unit.
@@ -311,9 +311,9 @@ impl SiteTrial {
             Outcome::UnderWay if is_planned => return None,
             Outcome::UnderWay => {}
             Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
-                let has_values = !self.newest.site.uses.is_empty();
+                let is_private = !self.newest.site.uses.is_empty() || rollouts.hardening().is_some();
                 report.failure =
-                    Some(if has_values { WITHHELD_REASON.into() } else { failure.why });
+                    Some(if is_private { WITHHELD_REASON.into() } else { failure.why });
             }
             Outcome::Done => {
                 // A pilot without a reachable node for the changed components has proven nothing.

@@ -43,6 +43,7 @@ impl Driver {
         let Some(set) = self.replicator.records() else { return };
         let current = set.version(key);
         if let Some(previous) = previous.filter(|previous| !set.is_foreign(previous))
+            && !set.is_private_of_other_leaf(previous)
             && current.is_none_or(|current| current < previous.version)
         {
             self.metrics.records_voided.one();

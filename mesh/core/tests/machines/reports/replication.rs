@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use wattle_contracts::control::RecordMessage;
+use wattle_contracts::control::{ElementId, RecordMessage};
+use wattle_contracts::id::Digest;
+use wattle_contracts::wire;
 use wattle_mesh_core::cells::role::CellRole;
 use wattle_mesh_core::records::{Limits, MAX_REPORT_LEAD, Output, Records};
 
@@ -89,6 +91,15 @@ impl Network {
             self.nodes[to].handle(self.now, NOW, sender, message, &mut self.rng, &mut out);
             wire.extend(out.into_iter().map(|output| (to, output)));
         }
+    }
+
+    /// Whether `holder` answers the request of `peer` for the record of `about`.
+    fn sends(&mut self, holder: usize, peer: usize, about: &RecordKey) -> bool {
+        let digest = Digest::of(&wire::encode(&(0_u8, about)).unwrap());
+        let want = RecordMessage::Want(vec![ElementId(*digest.as_bytes().first_chunk().unwrap())]);
+        let mut out = Vec::new();
+        self.nodes[holder].handle(self.now, NOW, id(peer), want, &mut self.rng, &mut out);
+        !out.is_empty()
     }
 
     fn holders(&self, record: &Record) -> Vec<usize> {
@@ -232,4 +243,60 @@ fn a_summary_with_the_last_date_can_be_replaced_and_ends_with_its_writer() {
     let ordinary = write(2, summary(2, LIAR, CellRole::Plain));
     network.give(OFFICE, &ordinary);
     assert_eq!(network.holders(&ordinary), [OFFICE]);
+}
+
+/// A report of `south` with the mark of a leaf.
+fn marked_report(network: &mut Network, kind: ReportKind) -> Record {
+    let later = NOW.plus(Duration::from_secs(1));
+    network.nodes[SOUTH].sign(later, &key(SOUTH), kind.key(id(SOUTH)), empty_report(kind)).unwrap()
+}
+
+fn empty_report(kind: ReportKind) -> RecordBody {
+    let kind = kind.name().parse().unwrap();
+    RecordBody::Open(Box::new(Open { kind, also: Vec::new(), bytes: b"{}".to_vec() }))
+}
+
+/// An app with a shared store on `node`.
+fn shared_store_on(node: usize) -> Record {
+    let mut app = App::new("depot".parse().unwrap());
+    let store = ProviderSpec { node: Some(id(node)), ..ProviderSpec::new(ProviderKind::KeyValue) };
+    app.providers.insert("stock".parse().unwrap(), store);
+    write(AUTHORITY, (RecordKey::App(app.name.clone()), RecordBody::of_app(app)))
+}
+
+#[test]
+fn no_stated_role_gives_a_site_the_private_reports_of_another() {
+    const DEPOT: usize = 4;
+
+    for role in [CellRole::Plain, CellRole::Hub, CellRole::Leaf, CellRole::Relay] {
+        let mut network = Network::new(1);
+        network.give_all(&shared_store_on(DEPOT));
+        let hubs = [OFFICE, DEPOT].map(|node| (node, CellRole::Hub));
+        for (node, role) in hubs.into_iter().chain([(SOUTH, CellRole::Leaf), (LIAR, role), (5, CellRole::Leaf)]) {
+            network.give_all(&write(node, summary(node, node, role)));
+        }
+
+        // One is from before the hardening, one replaces a report that all have, and one is new.
+        let kinds = [ReportKind::Restores, ReportKind::UpdateVerdicts, ReportKind::TimerRuns];
+        let unmarked = write(SOUTH, (kinds[1].key(id(SOUTH)), empty_report(kinds[1])));
+        network.give_all(&unmarked);
+        let reports = kinds.map(|kind| marked_report(&mut network, kind));
+        network.give_all(&reports[0]);
+        network.give_all(&chain().pop().unwrap());
+        reports.iter().for_each(|report| network.give(SOUTH, report));
+
+        network.run(300);
+        assert!(network.holders(&unmarked).is_empty(), "{role:?}");
+        for report in &reports {
+            assert_eq!(network.holders(report), [OFFICE, SOUTH, DEPOT], "{role:?}: {}", report.key);
+            for holder in [OFFICE, SOUTH, DEPOT] {
+                assert!(!network.sends(holder, LIAR, &report.key), "{role:?}: {}", report.key);
+            }
+            assert!(network.sends(OFFICE, DEPOT, &report.key));
+        }
+
+        network.transfers = 0;
+        network.run(30);
+        assert_eq!(network.transfers, 0, "{role:?}: the office finds no difference");
+    }
 }
