@@ -78,7 +78,11 @@ impl ReportKind {
     /// Whether these reports may quote an app's data: an error of a component or a database, or the differences of a restore.
     pub fn is_private(self) -> bool {
         match self {
-            Self::Drain | Self::Restores | Self::TimerRuns | Self::UpdateVerdicts | Self::Upgrade => true,
+            Self::Drain
+            | Self::Restores
+            | Self::TimerRuns
+            | Self::UpdateVerdicts
+            | Self::Upgrade => true,
             Self::ClockCorrection
             | Self::Homes
             | Self::RelabelledHomes

@@ -105,7 +105,9 @@ impl<'a> Judge<'a> {
     }
 
     fn may_be_hub(&self, cell: &CellName, summary: &Summary) -> bool {
-        !self.workloads.has_per_cell() || self.offline.is_via(cell) || self.has_shared_work(cell, summary)
+        !self.workloads.has_per_cell()
+            || self.offline.is_via(cell)
+            || self.has_shared_work(cell, summary)
     }
 
     /// Whether the bound labels of a node of `cell` select it for work that other sites use.
@@ -120,7 +122,8 @@ impl<'a> Judge<'a> {
             };
             let labels = self.rights.labels_of(member.node, &member.labels);
             let work = self.workloads.work_of([(member.node, &labels)]);
-            self.rights.is_at(member.node, cell) && work.max(self.workloads.announced_work(holds)) >= CellWork::Home
+            self.rights.is_at(member.node, cell)
+                && work.max(self.workloads.announced_work(holds)) >= CellWork::Home
         })
     }
 }

@@ -146,7 +146,9 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         let elements = ids.into_iter().filter_map(|id| self.set.ranges.get(&id));
-        let elements = elements.filter(|element| self.may_send(to, &element.record.key) && !self.is_withheld_from(to, &element.record));
+        let elements = elements.filter(|element| {
+            self.may_send(to, &element.record.key) && !self.is_withheld_from(to, &element.record)
+        });
         // Records that grant rights go first, or those that need them would be refused until the next round.
         let mut elements: Vec<&Element> = elements.collect();
         elements.sort_by_key(|element| Rights::rank(&element.record.key));

@@ -137,7 +137,9 @@ impl Records {
         let mut receipts = Vec::new();
         for (id, at) in std::mem::take(lines) {
             let held = self.set.ranges.get(&id);
-            let is_leaving = |held: &&Element| self.is_misplaced(&held.record) || self.is_replaced_in_private(&held.record, at);
+            let is_leaving = |held: &&Element| {
+                self.is_misplaced(&held.record) || self.is_replaced_in_private(&held.record, at)
+            };
             match held.filter(is_leaving).cloned() {
                 None => lines.push((id, at)),
                 Some(held) if held.record.version.at > at => {}
@@ -197,7 +199,12 @@ impl Records {
         out.push(Output::Changed { key, previous });
     }
 
-    pub(super) fn send_receipt_lines(&self, to: NodeId, lines: Vec<(ElementId, Hlc)>, out: &mut Vec<Output>) {
+    pub(super) fn send_receipt_lines(
+        &self,
+        to: NodeId,
+        lines: Vec<(ElementId, Hlc)>,
+        out: &mut Vec<Output>,
+    ) {
         for lines in self.batches(lines, |_| LINE_BYTES) {
             out.push(Output::Send { to, message: RecordMessage::Have(lines) });
         }

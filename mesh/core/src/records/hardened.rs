@@ -55,7 +55,8 @@ impl Records {
     pub(super) fn selection_with(&self, peer: NodeId) -> Selection {
         let reports = self.scope_with(peer);
         let addressed = reports.clone().and(self.clearance(self.me)).and(self.clearance(peer));
-        let private = reports.clone().and(self.private_clearance(self.me)).and(self.private_clearance(peer));
+        let private =
+            reports.clone().and(self.private_clearance(self.me)).and(self.private_clearance(peer));
         Selection { reports, private, addressed }
     }
 
@@ -73,7 +74,9 @@ impl Records {
     /// versions: any member may record a certificate, and could otherwise bring back the labels of an earlier invitation.
     pub(super) fn certificate_order(&self, body: &RecordBody, known: &Record) -> Ordering {
         let rank = |body: &RecordBody| match body {
-            RecordBody::Membership(admitted) => Some(CertificateRank::of(&admitted.first_certificate)),
+            RecordBody::Membership(admitted) => {
+                Some(CertificateRank::of(&admitted.first_certificate))
+            }
             _ => None,
         };
         if self.hardened().is_some() { rank(body).cmp(&rank(&known.body)) } else { Ordering::Equal }

@@ -92,7 +92,11 @@ impl Records {
 
     /// A hash of the records within `scope`.
     pub fn root_within(&mut self, scope: &RecordScope) -> [u8; 32] {
-        self.root_of(&Selection { reports: scope.clone(), private: scope.clone(), addressed: scope.clone() })
+        self.root_of(&Selection {
+            reports: scope.clone(),
+            private: scope.clone(),
+            addressed: scope.clone(),
+        })
     }
 
     pub(super) fn root_of(&mut self, selection: &Selection) -> [u8; 32] {
@@ -105,7 +109,9 @@ impl Records {
         let own = &self.leaves.cell;
         record.version.writer != self.me
             && leaf_of(record).is_some_and(|leaf| leaf != *own)
-            && (self.scope_of(own) != RecordScope::All || self.is_misplaced(record) || self.is_withheld_from(self.me, record))
+            && (self.scope_of(own) != RecordScope::All
+                || self.is_misplaced(record)
+                || self.is_withheld_from(self.me, record))
     }
 
     /// The records that this node and `peer` both hold by the roles of their cells.
@@ -280,7 +286,8 @@ impl Records {
     }
 
     fn drop_foreign(&mut self, now: Time, out: &mut Vec<Output>) {
-        let may_have_any = self.own_role() == Some(CellRole::Leaf) || self.private_clearance(self.me) != RecordScope::All;
+        let may_have_any = self.own_role() == Some(CellRole::Leaf)
+            || self.private_clearance(self.me) != RecordScope::All;
         let others = self.set.scopes.outside(&self.leaves.cell).take_while(|_| may_have_any);
         let reports = others.map(|(_, one)| &one.record).filter(|one| is_scoped(&one.key));
         let foreign = reports.filter(|record| self.is_foreign(record));

@@ -67,7 +67,9 @@ impl Records {
                 && !self.private_clearance(self.me).includes(&site)
         };
 
-        is_private(&record.key) && writer != self.me && rights.site_of(writer).is_some_and(is_other_leaf)
+        is_private(&record.key)
+            && writer != self.me
+            && rights.site_of(writer).is_some_and(is_other_leaf)
     }
 
     /// The hubs that are not central, and have shared work. It reads all keys if any such cell states that role.
@@ -75,7 +77,11 @@ impl Records {
         let Some(rights) = self.hardened().filter(|_| self.set.scopes.has_leaves()) else {
             return BTreeSet::new();
         };
-        let stated = self.set.scopes.complete().filter(|cell| self.is_confined_cell(cell) && self.is_hub(cell));
+        let stated = self
+            .set
+            .scopes
+            .complete()
+            .filter(|cell| self.is_confined_cell(cell) && self.is_hub(cell));
         let mut hubs: BTreeSet<CellName> = stated.cloned().collect();
         if hubs.is_empty() {
             return hubs;

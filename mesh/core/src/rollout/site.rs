@@ -311,7 +311,8 @@ impl SiteTrial {
             Outcome::UnderWay if is_planned => return None,
             Outcome::UnderWay => {}
             Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
-                let is_private = !self.newest.site.uses.is_empty() || rollouts.hardening().is_some();
+                let is_private =
+                    !self.newest.site.uses.is_empty() || rollouts.hardening().is_some();
                 report.failure =
                     Some(if is_private { WITHHELD_REASON.into() } else { failure.why });
             }

@@ -168,6 +168,11 @@ impl Cargo for AuditCargo {
         Senders::Site
     }
 
+    /// Any node of a site may carry the logs of its neighbours.
+    fn check_signer<'a>(&'a self, _: &'a Turn, _: &'a Section, _: NodeId) -> Work<'a, ()> {
+        Box::pin(future::ok(()))
+    }
+
     fn is_divisible(&self, _: &str) -> bool {
         true
     }

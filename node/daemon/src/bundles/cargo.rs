@@ -96,9 +96,12 @@ pub(crate) trait Cargo: Send + Sync {
     fn pack<'a>(&'a self, turn: &'a Turn, name: &'a str) -> Work<'a, Frames>;
 
     /// Checks that the bundle's `signer`, who could have forged any section, may send this one. Runs on the node with the stick.
-    fn check_signer<'a>(&'a self, _: &'a Turn, _: &'a Section, _signer: NodeId) -> Work<'a, ()> {
-        Box::pin(future::ok(()))
-    }
+    fn check_signer<'a>(
+        &'a self,
+        turn: &'a Turn,
+        section: &'a Section,
+        signer: NodeId,
+    ) -> Work<'a, ()>;
 
     /// The node that takes `section`; `None` for the node with the stick, on which this runs.
     fn destination<'a>(&'a self, _: &'a Turn, _section: &'a Section) -> Work<'a, Option<NodeId>> {

@@ -129,6 +129,11 @@ impl Cargo for LogCargo {
         Senders::Site
     }
 
+    /// Any node of a site may carry the logs of its neighbours.
+    fn check_signer<'a>(&'a self, _: &'a Turn, _: &'a Section, _: NodeId) -> Work<'a, ()> {
+        Box::pin(future::ok(()))
+    }
+
     fn is_divisible(&self, _: &str) -> bool {
         true
     }

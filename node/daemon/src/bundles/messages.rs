@@ -82,6 +82,11 @@ impl Cargo for MessageCargo {
         Senders::EitherSide
     }
 
+    /// The origin of each message is checked against the route when it is taken.
+    fn check_signer<'a>(&'a self, _: &'a Turn, _: &'a Section, _: NodeId) -> Work<'a, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn is_divisible(&self, _: &str) -> bool {
         true
     }

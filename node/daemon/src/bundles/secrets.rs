@@ -125,6 +125,11 @@ impl Cargo for SecretCargo {
         Senders::EitherSide
     }
 
+    /// Each key is tried on its signed secret before it is kept, whoever has sent it.
+    fn check_signer<'a>(&'a self, _: &'a Turn, _: &'a Section, _: NodeId) -> Work<'a, ()> {
+        Box::pin(future::ok(()))
+    }
+
     fn is_divisible(&self, _: &str) -> bool {
         true
     }

@@ -109,12 +109,20 @@ impl<'a> Situation<'a> {
         shelf.values.stock((site, is_on_trial), &revisions, get)
     }
 
-    pub(super) fn chooser<'s>(&'s self, shelf: &'s Shelf, known: &'s KnownValues) -> ValueChooser<'s> {
+    pub(super) fn chooser<'s>(
+        &'s self,
+        shelf: &'s Shelf,
+        known: &'s KnownValues,
+    ) -> ValueChooser<'s> {
         ValueChooser { shelf, known, unit: &self.unit, labels: self.labels }
     }
 
     /// The held versions to which this node could return, given the values that it knows.
-    pub(super) fn usable_held(&self, shelf: &Shelf, known: &KnownValues) -> Vec<(bool, SiteVersion)> {
+    pub(super) fn usable_held(
+        &self,
+        shelf: &Shelf,
+        known: &KnownValues,
+    ) -> Vec<(bool, SiteVersion)> {
         let chooser = self.chooser(shelf, known);
         let usable = |(is_own, version): &(bool, SiteVersion)| {
             // The values of another site must not come back at this one.
@@ -243,7 +251,11 @@ impl<'a> Situation<'a> {
     }
 
     /// The version to which a failure of `target` rolls the unit back.
-    pub(super) fn base(&self, target: &SiteVersion, chooser: &ValueChooser<'_>) -> Option<SiteVersion> {
+    pub(super) fn base(
+        &self,
+        target: &SiteVersion,
+        chooser: &ValueChooser<'_>,
+    ) -> Option<SiteVersion> {
         let trial = target.trial(self.unit.unit());
         let mut bases = self.unit.on(&trial).filter_map(|(_, _, site)| site.base.as_ref());
         if let Some(itself) = bases.find(|base| base.is_same_as(target)) {

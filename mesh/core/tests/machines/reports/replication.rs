@@ -272,7 +272,9 @@ fn no_stated_role_gives_a_site_the_private_reports_of_another() {
         let mut network = Network::new(1);
         network.give_all(&shared_store_on(DEPOT));
         let hubs = [OFFICE, DEPOT].map(|node| (node, CellRole::Hub));
-        for (node, role) in hubs.into_iter().chain([(SOUTH, CellRole::Leaf), (LIAR, role), (5, CellRole::Leaf)]) {
+        for (node, role) in
+            hubs.into_iter().chain([(SOUTH, CellRole::Leaf), (LIAR, role), (5, CellRole::Leaf)])
+        {
             network.give_all(&write(node, summary(node, node, role)));
         }
 
