@@ -252,7 +252,11 @@ impl Reports {
         if !is_stated {
             let failure =
                 self.decisive_rollbacks(id).find(|(node, _)| self.in_leaves.contains(node));
-            outcome.failure = failure.map(|(node, report)| (node, report.clone()));
+            outcome.failure = failure.map(|(node, report)| {
+                // All sites get the outcome, and the reason may quote a component.
+                let reason = report.reason.clone().filter(|_| self.hardened.is_none());
+                (node, UpgradeReport { reason, ..report.clone() })
+            });
         }
 
         (outcome != *own).then_some(outcome)
