@@ -22,6 +22,7 @@ mod messages;
 mod pack;
 mod protocol;
 mod secrets;
+mod share;
 mod staging;
 mod status;
 mod store_frames;

@@ -77,6 +77,10 @@ pub(crate) enum BundleError {
     Key(#[from] SecretError),
     #[error("can't store its records: {0}")]
     Records(#[from] PutError),
+    #[error("it has stopped responding")]
+    SourceStalled,
+    #[error("its site has used up one shop's share of a bundle; the rest follows with later ones")]
+    ShareUsedUp,
     #[error("{}", .0.message)]
     Call(CallError),
 }

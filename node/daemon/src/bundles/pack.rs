@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use tokio::sync::mpsc::Sender;
-use tokio::time::timeout;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::bundle::{CargoKind, Index, RecordBatch, Tag};
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::secret::seal_bundle_key;
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::{Exchange, Lacking, Route, files_of, record_tags};
@@ -21,12 +20,11 @@ use wattle_node_local::timestamp::rfc3339;
 use super::cargo::{Cargo, Source, Turn};
 use super::files::FileError;
 use super::protocol::{Request, internal, no_frames};
+use super::share::Share;
 use super::{BundleError, Bundles, clear};
 
 /// Maximum wait for the next frame of a source, and for the command to accept one.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Maximum size of what a shop's node adds to the bundle of another site in a hardened mesh, in bytes.
-const MAX_SHOP_BYTES: usize = 256 << 20;
 /// Size at which a frame of records is full, in bytes.
 const RECORD_FRAME_BYTES: usize = 1 << 20;
 /// Upper bound of the entry of the records' section in the index, in bytes.
@@ -46,6 +44,8 @@ struct Packer<'a> {
     out: &'a Sender<PackEvent>,
     /// The files that were tried, each with whether it is in the bundle.
     files: BTreeMap<Digest, bool>,
+    /// The shares of the other shops, by their bound sites.
+    shares: BTreeMap<Option<CellName>, Share>,
     report: PackReport,
 }
 
@@ -153,7 +153,7 @@ impl Bundles {
         };
         let writer = BundleWriter::new(key, request.part_size.min(Index::MAX_PART), room);
         let mut packer =
-            Packer { bundles: self, route, exchange, writer, out, files: BTreeMap::new(), report };
+            Packer { bundles: self, route, exchange, writer, out, files: BTreeMap::new(), shares: BTreeMap::new(), report };
 
         let encoding = if request.clear { Encoding::Plain } else { Encoding::Compressed };
         if !packer.section(
@@ -339,7 +339,8 @@ impl Packer<'_> {
             }
             let is_divisible = cargo.is_divisible(&source.name);
             self.writer.begin(kind, source.name.clone(), source.node, encoding);
-            let copied = self.copy_frames(&turn, kind, source, encoding);
+            let is_other_shop = bundles.is_other_shop(source.node);
+            let copied = self.with_share_of(source.node, |packer, share| packer.copy_frames(&turn, kind, source, encoding, share));
             if matches!(copied, Ok(true)) || is_divisible {
                 self.writer.end();
             } else {
@@ -353,13 +354,36 @@ impl Packer<'_> {
                 } else {
                     what
                 }),
-                Err(why @ (BundleError::Call(_) | BundleError::Frame(_))) => {
-                    self.report.failures.push(format!("{what}: {why}"))
+                Err(why @ (BundleError::Call(_) | BundleError::Frame(_) | BundleError::SourceStalled | BundleError::ShareUsedUp)) => {
+                    // Like one that can't be reached, a shop does not fail the bundle of another.
+                    if is_other_shop {
+                        self.report.warnings.push(format!("the bundle may lack {what}: {why}"));
+                    } else {
+                        self.report.failures.push(format!("{what}: {why}"));
+                    }
                 }
                 Err(why) => return Err(why),
             }
         }
         Ok(())
+    }
+
+    /// Runs `work` with the rest of the share of the site of `node`.
+    fn with_share_of(
+        &mut self,
+        node: NodeId,
+        work: impl FnOnce(&mut Self, &mut Share) -> Result<bool, BundleError>,
+    ) -> Result<bool, BundleError> {
+        if !self.bundles.is_other_shop(node) {
+            let mut share = Share::UNLIMITED;
+            return work(self, &mut share);
+        }
+
+        let site = self.bundles.mesh()?.rights().site_of(node);
+        let mut share = self.shares.remove(&site).unwrap_or(Share::OF_SHOP);
+        let result = work(self, &mut share);
+        self.shares.insert(site, share);
+        result
     }
 
     /// Copies the frames of `source` into the open section, and returns whether all fit.
@@ -369,21 +393,14 @@ impl Packer<'_> {
         kind: CargoKind,
         source: Source,
         encoding: Encoding,
+        share: &mut Share,
     ) -> Result<bool, BundleError> {
         let (bundles, peer) = (self.bundles, self.route.peer().clone());
         let request = Request::Pack(peer.clone(), turn.known.clone(), kind, source.name);
-        let is_other_shop = bundles.is_other_shop(source.node);
-        let begun = Instant::now();
-        let mut bytes = 0;
 
-        let stalled = |_| internal("it has stopped responding");
-        let call =
-            async { timeout(STALL_TIMEOUT, bundles.call(source.node, request, no_frames())).await };
-        let mut frames = bundles.wait(call)?.map_err(stalled)??;
-        while let Some(frame) = bundles
-            .wait(async { timeout(STALL_TIMEOUT, frames.try_next()).await })?
-            .map_err(stalled)??
-        {
+        let call = bundles.call(source.node, request, no_frames());
+        let mut frames = bundles.wait(share.wait(call))???;
+        while let Some(frame) = bundles.wait(share.wait(frames.try_next()))??? {
             if encoding == Encoding::Encrypted && turn.known.recipients.is_empty() {
                 let why = format!(
                     "no node of {} is known to encrypt it for; take a bundle from there first",
@@ -391,12 +408,7 @@ impl Packer<'_> {
                 );
                 return Err(internal(why).into());
             }
-            bytes = frame.bytes.len().saturating_add(bytes);
-            if is_other_shop && (bytes > MAX_SHOP_BYTES || begun.elapsed() > STALL_TIMEOUT) {
-                let why =
-                    "it has used up one shop's share of a bundle; the rest follows with later ones";
-                return Err(internal(why).into());
-            }
+            share.deduct(frame.bytes.len());
             if !self.writer.push(frame.items, &frame.bytes)? {
                 return Ok(false);
             }

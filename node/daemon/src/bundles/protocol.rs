@@ -34,7 +34,7 @@ const CARGO_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Timeout of a request that waits for the node's logs, and then for inboxes.
 const INBOX_CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout of a whole response from a shop, which must not hold up the bundles of another.
-const SHOP_TIMEOUT: Duration = Duration::from_secs(180);
+const SHOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request to one node. A cell in it is the other end of the exchange.
 #[derive(Debug, Clone, Serialize, Deserialize)]

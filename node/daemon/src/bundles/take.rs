@@ -5,6 +5,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use wattle_contracts::audit::AuditEvent;
@@ -357,14 +358,16 @@ impl Bundles {
         let is_up = |node: &NodeId| {
             view.node(*node).is_some_and(|node| node.is_self || node.is_reachable())
         };
-        for node in sources.iter().map(|source| source.node).filter(is_up).collect::<BTreeSet<_>>()
-        {
+        let nodes: BTreeSet<_> = sources.iter().map(|source| source.node).filter(is_up).collect();
+
+        let tell = async |node: NodeId| {
             let request =
                 Request::Confirm(turn.route.peer().clone(), turn.known.clone(), cargo.kind());
             if let Err(error) = self.ask::<()>(node, request, no_frames()).await {
                 tracing::warn!(%node, why = error.message, "failed to pass on the inventory of a bundle");
             }
-        }
+        };
+        join_all(nodes.into_iter().map(tell)).await;
     }
 }
 
