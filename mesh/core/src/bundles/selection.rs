@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wattle_contracts::bundle::Tag;
 use wattle_contracts::id::{CellName, Digest, LabelSelector, NodeId};
 use wattle_contracts::record::{
-    App, OfflineSite, Record, RecordBody, RecordKey, Upgrade, UpgradeReport,
+    App, Hardening, OfflineSite, Record, RecordBody, RecordKey, Upgrade, UpgradeReport,
 };
 
 use super::{Tags, acts_at};
@@ -103,7 +103,8 @@ pub struct Lacking<'a> {
     pub is_lost: bool,
     /// Whether the peer's inventory has it. The office repeats the site's declaration all the same: a site that was
     /// restored to a time before it could neither take a bundle nor pack one. It also repeats the site's values and
-    /// secrets, since the machine that takes the bundle may be new there.
+    /// secrets, since the machine that takes the bundle may be new there. Both ends repeat the hardening, so that a
+    /// restored peer has it before it answers.
     pub is_repeated: bool,
     /// The files that the peer needs for it, and lacks.
     pub files: Vec<Digest>,
@@ -120,7 +121,7 @@ impl<'a> Lacking<'a> {
         let declaration = (!route.is_at_site).then(|| OfflineSite::key(&route.site));
         let lacking = carried(route, current, lost).filter_map(|(record, is_lost, tag)| {
             let is_repeated = theirs.contains(&tag);
-            let is_always_sent = declaration.as_ref().is_some_and(|declaration| {
+            let is_always_sent = Hardening::is_key(&record.key) || declaration.as_ref().is_some_and(|declaration| {
                 record.key == *declaration || record.key.addressee().is_some()
             });
             if is_repeated && (is_lost || !is_always_sent) {

@@ -9,6 +9,7 @@ use wattle_contracts::id::{CellName, Labels, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::*;
 use wattle_contracts::trust::{KeyRotationChain, NodeCertificate, UnixMillis};
+use wattle_mesh_core::bundles::{Lacking, Route, record_tags};
 use wattle_mesh_core::clock::OtherClocks;
 use wattle_mesh_core::homes::{HomeDirectory, HomeState, HomeWait};
 use wattle_mesh_core::rights::Rights;
@@ -213,5 +214,22 @@ fn the_clocks_of_one_site_do_not_outvote_that_of_another() {
         clocks.heard(Time::ZERO, id(node), NOW.plus(DAY));
         let off = clocks.counted(&rights, &site(OFFICE)).off(Time::ZERO, NOW);
         assert_eq!(off.is_some(), is_outvoted, "{node}");
+    }
+}
+
+#[test]
+fn every_bundle_has_the_hardening_in_case_its_receiver_was_restored() {
+    let records = chain();
+    for own in [OFFICE, SOUTH] {
+        let route = Route {
+            site: site(SOUTH),
+            declared: OfflineSite::new(site(OFFICE)),
+            is_at_site: own == SOUTH,
+            processors: None,
+        };
+        let theirs = record_tags(&route, records.iter(), [].iter());
+
+        let sent = Lacking::list(&route, &theirs, records.iter(), [].iter());
+        assert_eq!(Vec::from_iter(sent.iter().map(|one| &one.record.key)), [&Hardening::key()]);
     }
 }

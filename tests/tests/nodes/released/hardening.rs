@@ -9,6 +9,7 @@ use wattle_tests::{TestMesh, TestNode, Up, paths};
 
 use super::V0_3;
 use super::store_upgrades::announced;
+use crate::old_backups::restore;
 
 /// A message is a statement that its handler runs.
 const MANIFEST: &str = r#"app = "chain"
@@ -95,6 +96,9 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
     }
     assert!(listed.stderr.contains("handlers:\n  chain/till, at north, south"), "{listed:#?}");
 
+    let backup = mesh.folder().join("backup");
+    owner.run(&office, &["node", "backup", backup.to_str().unwrap()]).await.ok();
+
     // One shop is switched off meanwhile, and no sale of the other may fail.
     assert!(south.stop(PATIENCE).await.success());
     let sales = eventually("the till knows of the hardening", PATIENCE, async || {
@@ -116,4 +120,20 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
         holds(books.stdout.lines().nth(1) == Some(&expected), books)
     })
     .await;
+
+    // An office from before the hardening does not replace it, and gets it back from a till.
+    north.kill();
+    south.kill();
+    restore(&mut office, &backup).await;
+    let why = owner.run(&office, &["mesh", "harden", "--yes"]).await.refused();
+    assert!(why.contains("restored from a backup"), "{why}");
+
+    south.restart().await;
+    eventually("the office is hardened without a change", PATIENCE, async || {
+        let said = owner.run(&office, &["mesh", "harden"]).await;
+        holds(said.stdout.contains("the mesh is hardened; central sites: hq"), said)
+    })
+    .await;
+    let why = office.verb(["sql", "chain/books", "SELECT 1"]).await.refused();
+    assert!(why.contains("--operator-key"), "{why}");
 }

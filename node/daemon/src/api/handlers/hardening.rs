@@ -13,10 +13,18 @@ use wattle_node_base::state::NodeState;
 
 use super::failure;
 
+/// New settings would replace any that the backup lacks, and with them the confirmed labels of later members.
+const RESTORED: &str = "this node was restored from a backup, and has not caught up with another \
+    node, so it may not know the mesh's hardening; connect it to a node that you trust, and try again";
+
 pub(super) async fn describe(State(state): State<Arc<NodeState>>) -> Response {
     let Some(mesh) = state.mesh() else {
         return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
     };
+    if !mesh.rights().is_hardened() && !state.has_current_records() {
+        return failure(StatusCode::CONFLICT, RESTORED);
+    }
+
     let outdated = mesh.behind_once_reported(RELEASE_0_4).await;
 
     let roster = mesh.roster();
