@@ -80,6 +80,13 @@ impl HandMade {
         self
     }
 
+    /// Names the last section.
+    #[must_use]
+    pub fn named(mut self, name: &str) -> Self {
+        self.index.sections.last_mut().unwrap().name = name.into();
+        self
+    }
+
     /// Signs it, and returns the path of its stick.
     pub fn sign(self, key: &SigningKey) -> String {
         let name = format!("wattle/{}.{}.mesh.index", self.index.from, self.index.to);

@@ -1,5 +1,8 @@
 //! Bundles, the requests behind them, secrets and audit logs.
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -31,6 +34,15 @@ per = "cell"
 [component.cards]
 wasm = "keeper.wasm"
 on = { cell = "hq" }
+"#;
+
+const STORE: &str = r#"app = "shop"
+
+[provider.prices]
+contract = "wasi:keyvalue"
+on = { role = "till" }
+per = "cell"
+office_copy = true
 "#;
 
 /// Every kind of cargo.
@@ -117,17 +129,63 @@ async fn with_sticks() -> Chain {
     chain
 }
 
+/// Gives `south` a store, and the office a copy of it.
+async fn copy_store_of_south(chain: &Chain) {
+    let Chain { mesh, office, south, .. } = chain;
+    let manifest = mesh.write("shop.toml", STORE);
+    chain.as_admin(office, &["apply", "--wait", "0", manifest.to_str().unwrap()]).await.ok();
+    eventually("south has its store", PATIENCE, async || {
+        let said = chain.as_admin(south, &["kv", "put", "shop/prices", "tea", "3"]).await;
+        holds(said.code == Some(0), said)
+    })
+    .await;
+
+    let stick = tempfile::tempdir_in(mesh.folder()).unwrap();
+    let stick = stick.path().to_str().unwrap();
+    south.verb(["bundle", "pack", stick]).await.ok();
+    let said = office.verb(["bundle", "sync", stick, "--no-answer"]).await.ok();
+    assert!(said.contains("1 store copy"), "{said}");
+}
+
+/// The digests of the files that the bundles between `south` and the office change: positions, copies of stores, and logs.
+fn state_of_south(chain: &Chain) -> BTreeMap<PathBuf, Digest> {
+    let at_office = ["exchanges/south", "store-copies", "logs"];
+    let mut paths = at_office.map(|name| chain.office.data().join("bundles").join(name)).to_vec();
+    paths.push(chain.south.data().join("bundles/exchanges"));
+
+    let mut digests = BTreeMap::new();
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = fs::read_dir(&path) {
+            paths.extend(entries.map(|entry| entry.unwrap().path()));
+        } else if let Ok(bytes) = fs::read(&path) {
+            digests.insert(path, Digest::of(&bytes));
+        }
+    }
+    assert!(digests.len() >= 3, "{digests:?}");
+    digests
+}
+
+/// Checks that the office has stored nothing from the last bundle of `north`.
+async fn assert_nothing_taken(office: &TestNode) {
+    let status = office.api("/v1/bundles").await;
+    let north = status["sites"].as_array().unwrap().iter().find(|one| one["site"] == "north");
+    assert!(north.unwrap()["last"]["contents"].as_array().unwrap().is_empty(), "{status}");
+}
+
 #[tokio::test]
 async fn a_bundle_counts_only_for_the_site_of_its_signer() {
     let chain = with_sticks().await;
     let Chain { office, south, liar, .. } = &chain;
     let me = liar.mesh.node_id();
+    copy_store_of_south(&chain).await;
+    let before = state_of_south(&chain);
 
     for (sequence, ends, receiver) in [(1, ["south", "hq"], office), (2, ["hq", "south"], south)] {
         let stick = hand_made(&chain, ends, sequence, &Inventory::default()).sign(&liar.key);
         let refusal = receiver.verb(["bundle", "sync", &stick]).await.refused();
         assert!(refusal.contains("does not belong to"), "{refusal}");
         receiver.written("bundle-refused", |entry| entry.to_string().contains(&liar.id())).await;
+        assert_eq!(state_of_south(&chain), before);
     }
 
     // Its own bundle has every kind of cargo, and a position, in the name of the other till.
@@ -141,9 +199,24 @@ async fn a_bundle_counts_only_for_the_site_of_its_signer() {
     assert_eq!(said.stderr.matches("may not send that for").count(), CARGO.len(), "{said:?}");
     assert!(said.stdout.contains("its inventory speaks for"), "{said:?}");
     office.written("bundle-refused", |entry| entry.to_string().contains("may not send")).await;
+    assert_nothing_taken(office).await;
+    assert_eq!(state_of_south(&chain), before);
+
+    // In its own name, it sends a copy and a history of the other till's store.
+    let stick = hand_made(&chain, ["north", "hq"], 4, &Inventory::default())
+        .with(CargoKind::STORE_COPY, me, &"lies")
+        .named("shop/prices cell=south")
+        .with(CargoKind::SEGMENTS, me, &"lies")
+        .named("history shop/prices cell=south")
+        .sign(&liar.key);
+    let refusal = office.verb(["bundle", "sync", &stick, "--no-answer"]).await.refused();
+    assert_eq!(refusal.matches("north can't send the data of").count(), 2, "{refusal}");
+    office.written("bundle-refused", |entry| entry.to_string().contains("send the data of")).await;
+    assert_nothing_taken(office).await;
+    assert_eq!(state_of_south(&chain), before);
 
     // An honest one is taken, and answered with encryption although it has none.
-    let stick = hand_made(&chain, ["north", "hq"], 4, &Inventory::default()).sign(&liar.key);
+    let stick = hand_made(&chain, ["north", "hq"], 5, &Inventory::default()).sign(&liar.key);
     office.verb(["bundle", "sync", &stick]).await.ok();
     assert!(!bundle::index(stick.as_ref(), "hq", "north").is_clear);
     south.verb(["bundle", "pack", &stick]).await.ok();
@@ -174,9 +247,11 @@ async fn a_bundle_counts_only_for_the_site_of_its_signer() {
             ]);
         }
     }
+    let before = state_of_south(&chain);
     for request in &requests {
         let error = send(liar, office, request).await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::NotAllowed, "{request:?}: {error}");
+        assert_eq!(state_of_south(&chain), before, "{request:?}");
     }
     office.written("call-denied", |entry| entry.to_string().contains("log of another")).await;
     office.written("call-denied", |entry| entry.to_string().contains("another site")).await;
@@ -244,6 +319,7 @@ async fn a_till_gets_only_its_own_secrets_and_its_flood_hides_no_other_refusal()
     let stick = made.with(CargoKind::SECRETS, liar.mesh.node_id(), &forged).sign(&liar.key);
     let refusal = office.verb(["bundle", "sync", &stick, "--no-answer"]).await.refused();
     assert!(refusal.contains("does not open that secret"), "{refusal}");
+    assert_nothing_taken(office).await;
 
     let other = Liar::invited(mesh, "cell=west,role=till", office, |_| ()).await;
     other.knows(office, 1).await;

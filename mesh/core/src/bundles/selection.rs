@@ -121,9 +121,10 @@ impl<'a> Lacking<'a> {
         let declaration = (!route.is_at_site).then(|| OfflineSite::key(&route.site));
         let lacking = carried(route, current, lost).filter_map(|(record, is_lost, tag)| {
             let is_repeated = theirs.contains(&tag);
-            let is_always_sent = Hardening::is_key(&record.key) || declaration.as_ref().is_some_and(|declaration| {
-                record.key == *declaration || record.key.addressee().is_some()
-            });
+            let is_always_sent = Hardening::is_key(&record.key)
+                || declaration.as_ref().is_some_and(|declaration| {
+                    record.key == *declaration || record.key.addressee().is_some()
+                });
             if is_repeated && (is_lost || !is_always_sent) {
                 return None;
             }

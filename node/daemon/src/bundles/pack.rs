@@ -152,8 +152,16 @@ impl Bundles {
             warnings: away.chain(troubles).chain(self.certificate_warnings(&route)).collect(),
         };
         let writer = BundleWriter::new(key, request.part_size.min(Index::MAX_PART), room);
-        let mut packer =
-            Packer { bundles: self, route, exchange, writer, out, files: BTreeMap::new(), shares: BTreeMap::new(), report };
+        let mut packer = Packer {
+            bundles: self,
+            route,
+            exchange,
+            writer,
+            out,
+            files: BTreeMap::new(),
+            shares: BTreeMap::new(),
+            report,
+        };
 
         let encoding = if request.clear { Encoding::Plain } else { Encoding::Compressed };
         if !packer.section(
@@ -340,7 +348,9 @@ impl Packer<'_> {
             let is_divisible = cargo.is_divisible(&source.name);
             self.writer.begin(kind, source.name.clone(), source.node, encoding);
             let is_other_shop = bundles.is_other_shop(source.node);
-            let copied = self.with_share_of(source.node, |packer, share| packer.copy_frames(&turn, kind, source, encoding, share));
+            let copied = self.with_share_of(source.node, |packer, share| {
+                packer.copy_frames(&turn, kind, source, encoding, share)
+            });
             if matches!(copied, Ok(true)) || is_divisible {
                 self.writer.end();
             } else {
@@ -354,7 +364,12 @@ impl Packer<'_> {
                 } else {
                     what
                 }),
-                Err(why @ (BundleError::Call(_) | BundleError::Frame(_) | BundleError::SourceStalled | BundleError::ShareUsedUp)) => {
+                Err(
+                    why @ (BundleError::Call(_)
+                    | BundleError::Frame(_)
+                    | BundleError::SourceStalled
+                    | BundleError::ShareUsedUp),
+                ) => {
                     // Like one that can't be reached, a shop does not fail the bundle of another.
                     if is_other_shop {
                         self.report.warnings.push(format!("the bundle may lack {what}: {why}"));

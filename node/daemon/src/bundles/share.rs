@@ -24,7 +24,10 @@ impl Share {
     pub(super) const OF_SHOP: Self = Self { time: Duration::from_secs(120), bytes: 256 << 20 };
 
     /// Waits for a `response` of a source, and deducts the time.
-    pub(super) async fn wait<T>(&mut self, response: impl Future<Output = T>) -> Result<T, BundleError> {
+    pub(super) async fn wait<T>(
+        &mut self,
+        response: impl Future<Output = T>,
+    ) -> Result<T, BundleError> {
         if self.time.is_zero() || self.bytes == 0 {
             return Err(BundleError::ShareUsedUp);
         }
@@ -32,7 +35,9 @@ impl Share {
         let begun = Instant::now();
         let result = timeout(self.time.min(STALL_TIMEOUT), response).await;
         self.time = self.time.saturating_sub(begun.elapsed());
-        result.map_err(|_| if self.time.is_zero() { BundleError::ShareUsedUp } else { BundleError::SourceStalled })
+        result.map_err(|_| {
+            if self.time.is_zero() { BundleError::ShareUsedUp } else { BundleError::SourceStalled }
+        })
     }
 
     /// Deducts a frame of this size.
