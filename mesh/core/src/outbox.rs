@@ -223,7 +223,7 @@ pub enum Settled {
     Handled,
     /// It expired.
     Expired,
-    /// Its handler failed too often; it is kept until an operator decides. With the last failure.
+    /// Its handler failed too often, or its origin was refused for too long; it is kept until an operator decides. With the last failure.
     Parked(String),
 }
 
@@ -410,7 +410,7 @@ impl Outbox {
             queue.set_vacated(vacated.is_some());
             let is_closed = group.site.as_ref().is_some_and(|site| reach.is_closed(site));
             if is_closed || vacated.is_some_and(|since| time.since(since) > self.config.max_age) {
-                queue.expire(group, |_, _| true, actions);
+                queue.expire_all(group, actions);
             }
         }
         for key in self.queues.keys().cloned().collect::<Vec<_>>() {

@@ -53,6 +53,8 @@ pub(super) struct Queue {
     leaving: BTreeMap<u64, Parked>,
     /// The messages that [`Queue::settle`] has parked, until that is on disk. They can still turn out to be handled.
     parking: BTreeSet<u64>,
+    /// The reason for each subject whose origin the receiver has last refused. Its old messages are parked, and don't expire.
+    unverified: BTreeMap<Subject, String>,
     expired: u64,
     /// The settings of its subscriptions, as of the last delivery.
     retries: Retries,
@@ -225,6 +227,9 @@ impl Queue {
             self.doubt.retain(|sequence| !rest.contains(sequence));
         }
         self.problem = None;
+        if handled > 0 {
+            self.unverified.remove(&sending.subject);
+        }
         let (Some(stop), Some(first)) = (reply.stopped, rest.first()) else {
             self.count_failures(&sending.subject, |_| 0);
             return None;
@@ -262,9 +267,10 @@ impl Queue {
             DeliveryStop::Busy(why) => {
                 // No log takes a message from a bundle out of this queue, so refused ones must not use up its window.
                 // The same goes for those that have lost their grant.
-                if (sending.on_behalf.is_some() && Reason::NotSubscribed.matches(&why))
-                    || Reason::Unverified.matches(&why)
-                {
+                if Reason::Unverified.matches(&why) {
+                    self.unverified.insert(sending.subject.clone(), why.clone());
+                    self.clear_doubt(&sending.subject);
+                } else if sending.on_behalf.is_some() && Reason::NotSubscribed.matches(&why) {
                     self.clear_doubt(&sending.subject);
                 }
                 (why, backoff(failures, config.first_retry, config.last_retry, random))

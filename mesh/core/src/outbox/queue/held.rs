@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::id::Subject;
 use wattle_contracts::message::Group;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::{Queue, State};
 use crate::outbox::{Action, SequenceMap, Settled};
@@ -20,6 +21,8 @@ pub(super) struct Parked {
     pub(super) subject: Subject,
     /// The last failure of its handler.
     why: String,
+    /// Whether the receiver has refused its origin.
+    is_unverified: bool,
 }
 
 impl Queue {
@@ -51,23 +54,45 @@ impl Queue {
         self.held.iter().map(|(account, _)| *account)
     }
 
-    /// Expires the messages that are too old for their account, unless they are in flight.
+    /// Expires the messages that are too old for their account, unless they are in flight. Those whose origin is refused are
+    /// parked instead, and stay until an operator decides.
     pub(in crate::outbox) fn expire(
         &mut self,
         group: &Group,
         is_old: impl Fn(u32, u64) -> bool,
         actions: &mut Vec<Action>,
     ) {
+        // While some are parked, a log may still bring older rows of their subjects.
+        if self.parked.is_empty() && self.parking.is_empty() {
+            self.unverified.retain(|subject, _| self.lanes.contains_key(subject));
+        }
+
         let is_old = &is_old;
         let old = self.held.iter().flat_map(|(account, held)| {
             held.keys().take_while(move |sequence| is_old(*account, *sequence))
         });
-        let is_idle = |sequence: &u64| match self.entries.get(*sequence) {
-            Some(entry) => entry.state == State::Waiting,
-            None => self.parked.contains_key(sequence),
-        };
-        for sequence in old.filter(is_idle).take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
+        let due = old.filter(|sequence| {
+            self.parked.get(sequence).map_or_else(|| self.is_idle(*sequence), |it| !it.is_unverified)
+        });
+        for sequence in due.take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
+            let refusal = self.entries.get(sequence).and_then(|it| self.unverified.get(&it.subject));
+            let how = refusal.cloned().map_or(Settled::Expired, Settled::Parked);
+            self.settle_any(group, sequence, how, actions);
+        }
+    }
+
+    /// Expires the messages for a site that is gone, unless they are in flight.
+    pub(in crate::outbox) fn expire_all(&mut self, group: &Group, actions: &mut Vec<Action>) {
+        let idle = self.all_held().filter(|sequence| self.is_idle(*sequence));
+        for sequence in idle.take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
             self.settle_any(group, sequence, Settled::Expired, actions);
+        }
+    }
+
+    fn is_idle(&self, sequence: u64) -> bool {
+        match self.entries.get(sequence) {
+            Some(entry) => entry.state == State::Waiting,
+            None => self.parked.contains_key(&sequence),
         }
     }
 
@@ -110,7 +135,11 @@ impl Queue {
     }
 
     pub(in crate::outbox) fn park(&mut self, sequence: u64, subject: Subject, why: String) {
-        self.parked.insert(sequence, Parked { subject, why });
+        let is_unverified = Reason::Unverified.matches(&why);
+        if is_unverified {
+            self.unverified.insert(subject.clone(), why.clone());
+        }
+        self.parked.insert(sequence, Parked { subject, why, is_unverified });
     }
 
     /// The messages that are parked on disk.

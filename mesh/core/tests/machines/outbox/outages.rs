@@ -1,10 +1,10 @@
-//! Handlers that fail because a dependency is unavailable.
+//! Handlers that fail because a dependency is unavailable, and receivers that refuse an origin.
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::message::DeliveryStop;
 use wattle_contracts::wire::reasons::Reason;
 
-use super::cases::{answered, published, roads, stepped};
+use super::cases::{answered, published, roads, sending, stepped};
 use super::*;
 
 /// The reply of a node whose handler fails with `why`.
@@ -81,5 +81,30 @@ fn messages_move_to_a_replica_that_reaches_the_dependency() {
     let mut outbox = Outbox::new(Config::default(), 1, [], []);
     (0..100).for_each(|_| _ = published(&mut outbox, "sales"));
     run(&mut outbox, 0..40, &roads(&RECEIVERS, &RECEIVERS), |sent| sent.node == RECEIVERS[0]);
+    assert!(outbox.is_empty());
+}
+
+#[test]
+fn messages_whose_origin_is_refused_are_parked_when_others_expire() {
+    let config = Config { max_age: Duration::from_secs(10), ..Config::default() };
+    let mut outbox = Outbox::new(config, 1, [], []);
+    let roads = roads(&RECEIVERS[..1], &RECEIVERS[..1]);
+    published(&mut outbox, "sales");
+    let sent = sending(&stepped(&mut outbox, 0, &roads)).clone();
+    answered(&mut outbox, 0, &sent, OriginRefusal::Id(PUBLISHER).into());
+    published(&mut outbox, "sales");
+    published(&mut outbox, "other");
+
+    for action in stepped(&mut outbox, 11_000, &roads) {
+        let Action::Settle { group, sequence, how } = action else { panic!("{action:?}") };
+        outbox.settled(&group, sequence, how);
+    }
+    assert!(stepped(&mut outbox, 100_000, &roads).is_empty());
+    let status = &outbox.status(OutboxTime(100_000))[0];
+    assert_eq!((status.waiting, status.parked, status.expired), (0, 2, 1));
+
+    let moved = outbox.unpark(OutboxTime(100_000), &group(), &roads);
+    outbox.unparked(&group(), &moved, true);
+    assert_eq!(run(&mut outbox, 100..101, &roads, |_| false)[0].sequences.len(), 2);
     assert!(outbox.is_empty());
 }
