@@ -108,6 +108,8 @@ pub(super) struct Carried {
     pub(super) gaps: BTreeMap<QueueKey, Gap>,
     /// Those queues, until they have drained, and the queues of carried streams.
     pub(super) crossings: BTreeMap<QueueKey, Crossing>,
+    /// The site of the route for which each of the crossings was last packed.
+    packed_for: BTreeMap<QueueKey, CellName>,
     custody: BTreeMap<Stream, Custody>,
     given_up: BTreeMap<Stream, GivenUp>,
     withdrawn: BTreeMap<QueueKey, Withdrawn>,
@@ -165,6 +167,8 @@ enum Row {
     CustodyWithHoles(Stream, Custody, Runs, Runs, Vec<(u64, u64)>),
     /// A node of 0.3 skips it.
     Withdrawn(QueueKey, Withdrawn),
+    /// A node of 0.3 skips it.
+    PackedFor(QueueKey, CellName),
 }
 
 impl fmt::Display for Stream {
@@ -268,6 +272,19 @@ impl Carried {
         }
     }
 
+    /// Sets the site for which a queue is packed, and saves it if it is new.
+    fn set_packed_for(&mut self, key: &QueueKey, site: Option<&CellName>, actions: &mut Vec<Action>) {
+        let before = match site {
+            Some(site) => self.packed_for.insert(key.clone(), site.clone()),
+            None => self.packed_for.remove(key),
+        };
+        if before.as_ref() != site {
+            let row = site.map(|site| Row::PackedFor(key.clone(), site.clone()));
+            let value = row.and_then(|row| wire::encode(&row).ok());
+            actions.push(Action::Save(StreamRow { key: format!("packed {key}"), value }));
+        }
+    }
+
     /// Records that `settled` are leaving a queue unconfirmed, so that the other side can report the loss.
     pub(super) fn drop_unconfirmed(
         &mut self,
@@ -337,6 +354,7 @@ impl Outbox {
                 }
                 Row::GivenUp(stream, all) => _ = self.carried.given_up.insert(stream, all),
                 Row::Withdrawn(key, all) => _ = self.carried.withdrawn.insert(key, all),
+                Row::PackedFor(key, site) => _ = self.carried.packed_for.insert(key, site),
                 Row::Crossing(key, crossing) => {
                     let queue = self.queues.entry(key.clone()).or_default();
                     if let Some(node) = crossing.node {
@@ -389,6 +407,7 @@ impl Outbox {
                 && reach.gap(&key.group).is_none()
             {
                 carried.crossings.remove(key);
+                carried.set_packed_for(key, None, actions);
                 actions.push(key.row(None));
             }
         }

@@ -97,6 +97,11 @@ impl Outbox {
             }
         }
 
+        // Once a shared subscriber is removed, no record says which site may confirm its messages.
+        for key in keys.iter().filter(|key| key.group.site.is_none()) {
+            self.carried.set_packed_for(key, Some(request.site), actions);
+        }
+
         // Without answers, nothing is confirmed, and this node would never learn that a hole is left.
         let names_withheld = request.one_way.is_none() && reach.all_read_envelopes();
         let mut rests: VecDeque<Rest> =

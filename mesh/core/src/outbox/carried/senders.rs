@@ -4,7 +4,7 @@
 //! speaks for the rest of the mesh.
 
 use wattle_contracts::bundle::Holding;
-use wattle_contracts::id::CellName;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::Group;
 
 use super::{Batch, BatchError};
@@ -57,14 +57,16 @@ impl Outbox {
             // No record says where a removed group was. An answer settles no message.
             router
                 .is_behind(site, &group)
-                .unwrap_or_else(|| is_answer || !self.holds_unpacked(&group))
+                .unwrap_or_else(|| is_answer || !self.holds_for_others(&group, holding, site, rights.first(router.me)))
         })
     }
 
-    /// Whether `group` has messages that were never meant for any bundle.
-    fn holds_unpacked(&self, group: &Group) -> bool {
+    /// Whether `holding` names a queue of `group` with messages that were not packed for `site`.
+    fn holds_for_others(&self, group: &Group, holding: &Holding, site: &CellName, me: NodeId) -> bool {
         self.included_queues(group).any(|(key, queue)| {
-            queue.accounts().next().is_some() && !self.carried.crossings.contains_key(key)
+            queue.accounts().next().is_some()
+                && self.carried.packed_for.get(key) != Some(site)
+                && key.stream(me).to_string() == holding.name
         })
     }
 }

@@ -16,7 +16,7 @@ use wattle_contracts::trust::{
 use super::*;
 use crate::outbox::transactional::message_id;
 use crate::outbox::{
-    Batch, BatchError, CarriedMessage, Config, LiveFunction, MessageCall, Outbox, Pass,
+    Action, Gap, OutboxTime, PackRequest, Reach, Batch, BatchError, CarriedMessage, Config, LiveFunction, MessageCall, Outbox, Pass,
     SiteDirectory, Stream, Subscriptions,
 };
 
@@ -253,6 +253,56 @@ fn a_bundle_confirms_only_messages_for_its_own_site() {
     for group in ["chain/tills:cell=south", "chain/chain", "chain/removed"] {
         assert!(!believes(format!("{group} {}", node(0))), "{group}");
     }
+}
+
+/// Every subscriber is at the offline site `north`.
+struct AllAtNorth;
+
+impl Reach for AllAtNorth {
+    fn connected(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn serving(&self, _: &Group) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
+        None
+    }
+
+    fn gap(&self, _: &Group) -> Option<Gap> {
+        Some(Gap { site: cell(1), peer: cell(1), expect: None })
+    }
+}
+
+#[test]
+fn only_the_site_for_which_they_were_packed_confirms_the_messages_of_a_removed_group() {
+    let office = Receiver::new(0, &hardened());
+    let [mut outbox, mut restarted] = [(); 2].map(|()| {
+        let mut outbox = Outbox::new(Config::default(), 1, [], []);
+        let removed = ["chain/removed".parse().unwrap()].into();
+        outbox.publish(OutboxTime(0), &"a".parse().unwrap(), 1, &removed, None).unwrap();
+        outbox.written(1, true);
+        outbox
+    });
+    let name = format!("chain/removed {}", node(0));
+    let holding = Holding { kind: CargoKind::MESSAGES, node: node(1), name, position: Vec::new() };
+    let believed = |outbox: &Outbox| {
+        [1, 2].map(|site| outbox.believes(&holding, &cell(site), &office.rights, office.router()))
+    };
+
+    let mut actions = Vec::new();
+    let request = PackRequest { me: node(0), key: &key(0), site: &cell(1), theirs: &[], one_way: None };
+    outbox.begin_packing(OutboxTime(0), request, &AllAtNorth, &mut actions);
+    assert_eq!(believed(&outbox), [true, false]);
+
+    assert_eq!(believed(&restarted), [false, false]);
+    restarted.load_streams(actions.into_iter().filter_map(|action| match action {
+        Action::Save(row) => row.value,
+        _ => None,
+    }));
+    assert_eq!(believed(&restarted), [true, false]);
 }
 
 #[test]
