@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::address::Address;
 pub use self::envelope::{Envelope, FromLog, MessageIds};
-pub use self::id_owner::{IdOwner, OwnerTag};
+pub use self::id_owner::{IdOwner, OutboxTag, OwnerTag};
 pub use self::inbox::{BatchOutcome, InboxEntry, InboxKey, InboxVerdict};
 pub use self::outbox_call::{
     MessageDestination, MessageTime, OutboxError, OutboxPlan, OutboxRequest, OutboxStep,

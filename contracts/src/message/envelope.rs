@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::stamp::{ENVELOPE, MAGIC};
-use super::{Group, MessageId};
+use super::{Group, MessageId, OutboxTag};
 use crate::id::{AppName, CellName, NodeId};
 use crate::wire;
 
@@ -45,6 +45,8 @@ pub struct FromLog {
     pub site: Option<CellName>,
     /// A new id that the inbox records now, even if it has the message already. A restore to any earlier moment lacks it.
     pub bookmark: Option<MessageId>,
+    /// The store of the log, unless that is on a node. The ids that name no owner count within it.
+    pub outbox: Option<OutboxTag>,
 }
 
 /// A list of ids that names each run of one publisher once.
@@ -119,7 +121,7 @@ mod tests {
         let wrapped = envelope.wrap(b"tea".to_vec());
         let (seven, eight) = ("07".repeat(32), "08".repeat(32));
         let golden =
-            format!("020105010103612f6202{seven}0201fb2c01{eight}0101000200000000000000746561");
+            format!("020105010103612f6202{seven}0201fb2c01{eight}010100020000000000000000746561");
         assert_eq!(hex::encode(&wrapped[MAGIC.len()..]), golden);
         assert_eq!(Envelope::split(&wrapped), (envelope, &b"tea"[..]));
 

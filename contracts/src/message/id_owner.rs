@@ -3,6 +3,10 @@
 //! A receiver discards a message whose id it has seen, or that is below the floor of its publisher. So no node may use the ids
 //! of another. The publisher in an id of a log therefore names its owner: a fixed prefix, the owner's tag, and a hash.
 
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
 use crate::id::{Digest, NodeId};
 
 /// The prefix of the publisher of a row on a node's disk.
@@ -22,16 +26,20 @@ pub enum IdOwner {
     /// The [bookmarks](super::FromLog::bookmark) of this node.
     Bookmarks(OwnerTag),
     /// The nodes that may serve one instance of a database.
-    Store {
-        /// The store, as `app/name`.
-        store: OwnerTag,
-        /// The value of the label in its `per`, or the empty text.
-        site: OwnerTag,
-    },
+    Store(OutboxTag),
+}
+
+/// The short form of one instance of a store with an outbox. A failover, a move or a rebuild does not change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct OutboxTag {
+    /// The store, as `app/name`.
+    pub store: OwnerTag,
+    /// The value of the label in its `per`, or the empty text.
+    pub site: OwnerTag,
 }
 
 /// The short form of a node, a store or a site within an id.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OwnerTag([u8; 8]);
 
 impl IdOwner {
@@ -46,7 +54,7 @@ impl IdOwner {
         }
 
         let (store, rest) = after(IN_STORE)?.split_first_chunk()?;
-        Some(Self::Store { store: OwnerTag(*store), site: OwnerTag::first_of(rest) })
+        Some(Self::Store(OutboxTag { store: OwnerTag(*store), site: OwnerTag::first_of(rest) }))
     }
 
     /// A publisher of this owner. The end of `unique` tells it from the owner's others.
@@ -54,10 +62,25 @@ impl IdOwner {
         let head = match self {
             Self::NodeLog(node) => [ON_NODE, &node.0].concat(),
             Self::Bookmarks(node) => [BOOKMARK, &node.0].concat(),
-            Self::Store { store, site } => [IN_STORE, &store.0, &site.0].concat(),
+            Self::Store(OutboxTag { store, site }) => [IN_STORE, &store.0, &site.0].concat(),
         };
         unique.iter_mut().zip(head).for_each(|(byte, fixed)| *byte = fixed);
         NodeId::from_bytes(unique)
+    }
+}
+
+impl OutboxTag {
+    /// The tag of the instance of `store` at `site`.
+    pub fn new(store: &str, site: &str) -> Self {
+        Self { store: OwnerTag::of_name(store), site: OwnerTag::of_name(site) }
+    }
+}
+
+/// The form that an inbox stores.
+impl fmt::Display for OutboxTag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [store, site] = [self.store.0, self.site.0].map(u64::from_be_bytes);
+        write!(f, "@{store:016x}@{site:016x}")
     }
 }
 

@@ -11,10 +11,11 @@
 //! group that was never beside a present one is its former name, unless that one's component then had another group that is
 //! gone too. A sender can't always tell that, since it may have been restored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
+use super::OutboxTag;
 use crate::call::CallError;
 use crate::provider::{SqlStatement, SqlValue};
 
@@ -48,7 +49,7 @@ const INSTALL: [&str; 6] = [
 
 /// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message. A third value says whether the
 /// run that begins at -1 counts. If `$4` has the rest of a stream and a sequence, a digit follows for each former name of
-/// the group `$2`, while `$3` has the component of each declared group.
+/// the group `$2`, while `$3` has the component of each declared group. A stream counts with each of the suffixes in `$5`.
 const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor) AS (\
        SELECT key, value ->> 0, value ->> 1, value ->> 2 FROM json_each($1) UNION ALL \
        SELECT json_array_length($1), name || ($4 ->> 0), $4 ->> 1, 1 FROM wattle_inbox_groups AS former \
@@ -58,10 +59,10 @@ const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor) AS (\
          AND beside NOT IN (SELECT key FROM json_each($3))) \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = former.name AND beside = $2) \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = $2 AND beside = former.name)) \
-     SELECT coalesce(group_concat(trusts_floor \
-       AND coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name AND first = -1), -1) >= sequence \
-       OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name \
-         AND first BETWEEN 0 AND sequence ORDER BY first DESC LIMIT 1), -1) >= sequence, \
+     SELECT coalesce(group_concat(EXISTS (SELECT 1 FROM json_each($5) AS suffix WHERE trusts_floor \
+       AND coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name || suffix.value AND first = -1), -1) >= sequence \
+       OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name || suffix.value \
+         AND first BETWEEN 0 AND sequence ORDER BY first DESC LIMIT 1), -1) >= sequence), \
        '' ORDER BY rank), '') FROM asked";
 
 /// Records the groups `$2` beside the group `$1`.
@@ -123,6 +124,10 @@ pub struct InboxEntry {
     pub formerly: Vec<InboxKey>,
     /// See [`FromLog::bookmark`](super::FromLog::bookmark).
     pub bookmark: Option<InboxKey>,
+    /// The outboxes whose own entries count, besides those that count for all senders.
+    pub outboxes: BTreeSet<OutboxTag>,
+    /// Whether the message is recorded only for those outboxes.
+    pub is_confined: bool,
     /// Whether its deadline has passed.
     pub is_late: bool,
 }
@@ -189,8 +194,10 @@ impl InboxEntry {
             .filter(|_| self.is_first_try)
             .and_then(|key| Some(json!([key.stream.strip_prefix(&self.group)?, key.sequence])));
         let [group, declared] = self.groups();
-        let [pairs, renamed] = [pairs, renamed.into()].map(|it| SqlValue::Text(it.to_string()));
-        let parameters = vec![pairs, group, declared, renamed];
+        let suffixes: serde_json::Value =
+            self.outboxes.iter().map(ToString::to_string).chain([String::new()]).collect();
+        let [pairs, renamed, suffixes] = [pairs, renamed.into(), suffixes].map(|it| SqlValue::Text(it.to_string()));
+        let parameters = vec![pairs, group, declared, renamed, suffixes];
         SqlStatement { text: LOOK_UP.into(), parameters, returns_rows: true }
     }
 
@@ -225,7 +232,7 @@ impl InboxEntry {
         };
 
         let mut all = Vec::new();
-        if let Some(key) = key {
+        for key in key.into_iter().flat_map(|key| self.recorded_as(key)) {
             all.push(key.statement(RECORD, &[key.sequence, self.floor]));
             all.push(SqlStatement::change(RECORD_GROUPS, self.groups().into()));
             all.extend(self.forget_below.into_iter().flat_map(|below| key.forget(below)));
@@ -237,6 +244,15 @@ impl InboxEntry {
             }
         }
         all
+    }
+
+    fn recorded_as(&self, key: &InboxKey) -> Vec<InboxKey> {
+        if !self.is_confined {
+            return vec![key.clone()];
+        }
+
+        let streams = self.outboxes.iter().map(|outbox| format!("{}{outbox}", key.stream));
+        streams.map(|stream| InboxKey { stream, sequence: key.sequence }).collect()
     }
 
     fn groups(&self) -> [SqlValue; 2] {

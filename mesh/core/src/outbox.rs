@@ -100,7 +100,7 @@ pub use self::outbox_call::{
 };
 pub(crate) use self::provenance::check_privacy;
 pub use self::provenance::{
-    MessageGrants, MessagePeer, OriginCheck, OriginClaim, OriginRefusal, Provenance,
+    IdScope, MessageGrants, MessagePeer, OriginCheck, OriginClaim, OriginRefusal, Provenance,
 };
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};

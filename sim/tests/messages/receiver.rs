@@ -10,7 +10,7 @@ use wattle_contracts::provider::{SqlReply, SqlStatement, SqlValue};
 use wattle_contracts::record::{StoreEvent, StoreEventKind, StoreInstance};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
-    Arrival, Conditions, Handling, Inbox, Next, Refused, Remembered, SendOutcome, check_delivery,
+    Arrival, Conditions, Handling, IdScope, Inbox, Next, Refused, Remembered, SendOutcome, check_delivery,
     inbox_entry,
 };
 
@@ -196,7 +196,7 @@ impl Run {
         body: &[u8],
     ) -> Result<(), CallError> {
         let reader = Reader::of(&arrival.group).unwrap();
-        let entry = inbox_entry(&self.declared.desired, component, arrival, self.wall())?;
+        let entry = inbox_entry(&self.declared.desired, component, arrival, &IdScope::default(), self.wall())?;
         assert!(entry.is_some() || !arrival.is_question(), "a question has reached a handler");
         let number = str::from_utf8(body).unwrap().parse::<usize>().ok();
         if let Some(number) = number {

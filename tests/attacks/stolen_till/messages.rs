@@ -1,7 +1,7 @@
 //! Messages in the name of another site or app, with another's ids, and for another's subscribers.
 
 use wattle_contracts::call::{Encoding, ErrorKind, Relay, Source};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::message::{Delivery, Envelope, FromLog, LiveMessage, MessageId, Stamp};
 use wattle_contracts::record::RecordKey;
 use wattle_contracts::wire;
@@ -217,9 +217,9 @@ async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
     }
 
     // Its own sale counts, and so do south's next ones: a row, a scheduled one, and an operator's two.
-    deliver("sales.north", note("own").into_bytes()).await.unwrap();
+    deliver("sales.north", note("own-$app").into_bytes()).await.unwrap();
     sell("second").await;
-    let mut seen = "first@south own@north second@south".to_owned();
+    let mut seen = "first@south own-chain@north second@south".to_owned();
     has_seen(chain, &seen).await;
     let later = format!("\"schedule key +1 sales.south {}\"", note("more"));
     for command in [
@@ -231,6 +231,27 @@ async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
         seen += " more@south";
         has_seen(chain, &seen).await;
     }
+
+    // It guesses the ids of rows that south's app writes by itself, and uses up only its own. A repeated row counts once.
+    let publisher = NodeId::from_bytes(*Digest::of(b"outbox chain import").as_bytes());
+    for sequence in [1, 61] {
+        let stamp = Stamp { id: MessageId { publisher, sequence }, floor: sequence, deadline: None, is_again: false };
+        let log = FromLog { inbox: Some("chain/books".into()), retained_from: sequence, ..FromLog::default() };
+        let envelope = Envelope { log: Some(log), ..Envelope::default() };
+        deliver("sales.north", envelope.wrap(stamp.wrap(note("guess").as_bytes()))).await.unwrap();
+        seen += " guess@north";
+    }
+    for (sequence, what) in [(1, "row"), (1, "again"), (2, "$app")] {
+        let body = note(what).replace('\'', "''");
+        let insert = format!(
+            "INSERT INTO wattle_outbox VALUES (NULL, 'import', {sequence}, 'sales', '', 'sales.south', CAST('{body}' AS blob))"
+        );
+        run(chain, south, "chain/till", &insert, "ok(").await;
+        let waiting = "SELECT count(*) || ' wait' FROM wattle_outbox";
+        prints(chain, south, &["sql", "chain/shop", "--cell", "south", waiting], "0 wait").await;
+    }
+    seen += " row@south chain@south";
+    has_seen(chain, &seen).await;
 
     // It announces a subscriber that it may not run, and is sent nothing.
     liar.knows(office, 1).await;

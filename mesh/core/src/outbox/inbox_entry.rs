@@ -2,13 +2,13 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::{Group, InboxEntry, InboxKey, MessageId, Stamp};
+use wattle_contracts::message::{Group, IdOwner, InboxEntry, InboxKey, MessageId, Stamp};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::transactional::sql_links;
-use super::{Arrival, Epoch};
+use super::{Arrival, Epoch, IdScope};
 use crate::desired_state::{DesiredState, Target};
 use crate::links::Import;
 
@@ -21,6 +21,7 @@ pub fn inbox_entry(
     desired: &DesiredState,
     component: &ComponentId,
     arrival: &Arrival,
+    scope: &IdScope,
     now: UnixMillis,
 ) -> Result<Option<InboxEntry>, CallError> {
     let Arrival { group, stamp, is_row, formerly, log } = arrival;
@@ -67,6 +68,9 @@ pub fn inbox_entry(
     let after: Vec<MessageId> = log.iter().flat_map(|log| log.after.iter()).collect();
     let named = if asked.is_some() { after.as_slice() } else { std::slice::from_ref(id) };
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
+    // Asking changes nothing, so the log's word is enough for that.
+    let asks_outbox = after.iter().any(|earlier| IdOwner::of(earlier.publisher).is_none());
+    let outbox = log.as_ref().and_then(|log| log.outbox).filter(|_| asks_outbox && !scope.is_confined);
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
     let declared = subscriptions.map(|it| {
         (Group::new(group.app.clone(), it.group.clone()).to_string(), it.component.to_string())
@@ -85,6 +89,8 @@ pub fn inbox_entry(
             .flat_map(|former| named.iter().map(|id| key(former, *id)))
             .collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
+        outboxes: scope.outboxes.iter().copied().chain(outbox).collect(),
+        is_confined: scope.is_confined,
         is_late,
     }))
 }
@@ -164,7 +170,7 @@ mod tests {
                 formerly: Vec::new(),
                 log,
             };
-            inbox_entry(&desired, &component, &arrival, UnixMillis(0)).map_err(|error| error.kind)
+            inbox_entry(&desired, &component, &arrival, &IdScope::default(), UnixMillis(0)).map_err(|error| error.kind)
         };
 
         assert_eq!(entry("chain/books", None), Ok(None));

@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Subject};
-use wattle_contracts::message::{Group, GroupSite, MessageId};
+use wattle_contracts::message::{OutboxTag, Group, GroupSite, MessageId};
 use wattle_contracts::provider::{SqlError, SqlReply};
 use wattle_contracts::record::App;
 use wattle_contracts::trust::UnixMillis;
@@ -200,6 +200,8 @@ pub(super) struct Logs {
 struct Log {
     id: LogId,
     name: LogName,
+    /// The instance of its store, from its first task on. A log on the node has none.
+    outbox: Option<OutboxTag>,
     on_node: Option<OnNode>,
     /// Number of times that it has discarded all that it knew.
     resets: u64,
@@ -286,6 +288,16 @@ fn versions<'a>(
     let declared = desired.update(app).map(|update| &update.declared);
     let previous = declared.and_then(|app| app.update.as_deref()).map(|update| &*update.previous);
     [desired.app(app), declared, previous].into_iter().flatten()
+}
+
+/// The tag of this node's instance of `store`.
+fn outbox_tag(desired: &DesiredState, store: &ComponentId) -> Option<OutboxTag> {
+    let spec = versions(desired, &store.app).find_map(|app| app.providers.get(&store.name))?;
+    let site = match &spec.per {
+        Some(label) => desired.labels().get(label)?.as_str(),
+        None => "",
+    };
+    Some(OutboxTag::new(&store.to_string(), site))
 }
 
 /// The queue for the messages that `group` no longer subscribes to.
@@ -482,6 +494,9 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) -> Option<Request> {
+        if log.outbox.is_none() && !log.is_on_node() {
+            log.outbox = outbox_tag(cx.desired, &log.name.store);
+        }
         if log.load != Load::Nothing {
             return Some(Request::Load);
         }
@@ -545,6 +560,7 @@ impl Log {
         Self {
             id,
             name,
+            outbox: None,
             on_node: None,
             resets: 0,
             load: Load::All,

@@ -21,7 +21,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::{
     Delivery, DeliveryReply, DeliveryStop, Envelope, Group, GroupSite, IdOwner, MessageId,
-    OwnerTag, Stamp,
+    OutboxTag, OwnerTag, Stamp,
 };
 use wattle_contracts::wire::reasons::Reason;
 
@@ -39,6 +39,17 @@ pub struct Provenance {
     pub site: Option<CellName>,
     /// The app through whose provider it was published, if that is known.
     pub app: Option<AppName>,
+    /// The scope of its id.
+    pub id_scope: IdScope,
+}
+
+/// The outboxes within which the id of a row counts, if it names no owner. Any other message has the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IdScope {
+    /// The outboxes from which the row may come.
+    pub(super) outboxes: BTreeSet<OutboxTag>,
+    /// Whether it must not make the rows of other outboxes look like duplicates.
+    pub(super) is_confined: bool,
 }
 
 /// One message as its sender describes it.
@@ -151,10 +162,10 @@ impl OriginCheck<'_> {
                 let own = claim.target.and_then(|target| self.own_instance(target));
                 let claim = OriginClaim { to: own.as_ref().or(claim.to), ..claim };
                 let (grant, site) = self.find_grant(&publisher, claim)?;
-                return Ok(Provenance { site, app: Some(grant.provider.app.clone()) });
+                return Ok(Provenance { site, app: Some(grant.provider.app.clone()), ..Provenance::default() });
             }
         }
-        Ok(Provenance { site: claim.site.or(publisher.site()).cloned(), app: claim.app.cloned() })
+        Ok(Provenance { site: claim.site.or(publisher.site()).cloned(), app: claim.app.cloned(), ..Provenance::default() })
     }
 
     /// Verifies the messages of a delivery for `target`, and returns their origins by sequence. It ends the delivery before the first
@@ -172,6 +183,10 @@ impl OriginCheck<'_> {
         let mut origins = BTreeMap::new();
         let mut count = 0;
         for (sequence, body) in &delivery.messages {
+            // Otherwise one message would be handled with the origin of another.
+            if origins.contains_key(sequence) {
+                break;
+            }
             match self.verify_durable(delivery, target, body) {
                 Ok(origin) => origins.extend(origin.map(|origin| (*sequence, origin))),
                 Err(refusal) if count == 0 => return Err(refusal),
@@ -247,7 +262,31 @@ impl OriginCheck<'_> {
             target: Some(target),
             to: delivery.group.site.as_ref(),
         };
-        self.verify(claim).map(Some)
+        let mut origin = self.verify(claim)?;
+        if stamp.is_some_and(|stamp| IdOwner::of(stamp.id.publisher).is_none()) {
+            origin.id_scope = self.id_scope(claim, log.and_then(|log| log.outbox))?;
+        }
+        Ok(Some(origin))
+    }
+
+    /// The scope of an id without an owner. Its log has `named` the outbox, unless it is a copy, as in a bundle.
+    fn id_scope(&self, claim: OriginClaim<'_>, named: Option<OutboxTag>) -> Result<IdScope, OriginRefusal> {
+        let grants = self.desired.message_grants();
+        let peer = (self.peer)(claim.publisher);
+        let is_confined = self.rights.is_hardened() && !self.believes(&peer);
+
+        let mut outboxes: BTreeSet<OutboxTag> = named.into_iter().collect();
+        if named.is_none() {
+            for grant in grants.covering(claim.subject, claim.target) {
+                outboxes.extend(peer.places.iter().filter_map(|(_, labels)| grant.outbox_at(labels)));
+            }
+        }
+
+        outboxes.retain(|outbox| !is_confined || grants.may_serve(self.rights, &peer, *outbox));
+        if is_confined && outboxes.is_empty() {
+            return Err(OriginRefusal::Id(claim.publisher));
+        }
+        Ok(IdScope { outboxes, is_confined })
     }
 
     /// The grant that covers a message, and the site that it proves.
@@ -360,8 +399,8 @@ impl OriginCheck<'_> {
                             || rights.is_expelled(rights.present(other))
                     })
             }
-            Some(IdOwner::Store { store, site }) => {
-                self.desired.message_grants().may_serve(rights, &peer, store, site)
+            Some(IdOwner::Store(outbox)) => {
+                self.desired.message_grants().may_serve(rights, &peer, outbox)
             }
             None => !rights.is_recorded(id.publisher),
         };

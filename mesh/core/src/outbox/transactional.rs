@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId, Subject};
-use wattle_contracts::message::{IdOwner, MessageId, OwnerTag, Published};
+use wattle_contracts::message::{IdOwner, MessageId, OutboxTag, Published};
 use wattle_contracts::provider::{SqlStatement, SqlValue};
 
 use super::PublishedFrom;
@@ -158,8 +158,7 @@ pub(super) fn message_id(app: &AppName, writer: &str, sequence: i64) -> MessageI
         writer.split_once('@').filter(|_| is_node_writer(writer.trim_start_matches("later-")));
     let publisher = match suffix.and_then(|(_, suffix)| suffix.split_once('@')) {
         Some((store, site)) => {
-            let store = OwnerTag::of_name(&format!("{app}/{store}"));
-            IdOwner::Store { store, site: OwnerTag::of_name(site) }.publisher(unique)
+            IdOwner::Store(OutboxTag::new(&format!("{app}/{store}"), site)).publisher(unique)
         }
         None => NodeId::from_bytes(unique),
     };

@@ -42,7 +42,7 @@ impl Messenger {
     pub fn origin_of(&self, sequence: u64) -> Provenance {
         let (app, publisher) = self.outbox().0.source_of(sequence);
         let peer = self.reach().peer(&self.inner.mesh.rights(), publisher.unwrap_or(self.me()));
-        Provenance { site: peer.site().cloned(), app }
+        Provenance { site: peer.site().cloned(), app, ..Provenance::default() }
     }
 }
 

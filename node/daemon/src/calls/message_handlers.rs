@@ -181,7 +181,7 @@ fn entry_of(
     message: &DeliveredMessage,
 ) -> Result<Option<InboxEntry>, CallError> {
     let Some(arrival) = &message.arrival else { return Ok(None) };
-    inbox_entry(desired, component, arrival, timestamp::now())
+    inbox_entry(desired, component, arrival, &message.origin.id_scope, timestamp::now())
 }
 
 /// The context and the span of a message's handler.

@@ -14,7 +14,7 @@
 //! | any other | is run as SQL, in the transaction if one is open | |
 //!
 //! A `TIME` is `+DELAY` or a Unix time, in milliseconds. A `SITE` has `_` for a space, and may end in `,TIME` for a
-//! deadline. `|` in a body becomes `;`. In a message, `$origin` stands for its site.
+//! deadline. `|` in a body becomes `;`. In a message, `$origin` stands for its site, and `$app` for its app.
 
 mod bindings {
     wit_bindgen::generate!({
@@ -50,7 +50,9 @@ impl Script for Dispatcher {
 impl Handler for Dispatcher {
     fn handle(message: Message) -> Result<(), String> {
         let origin = delivery::origin().unwrap_or_default();
-        Self::run(String::from_utf8_lossy(&message.body).replace("$origin", &origin)).map(drop)
+        let app = delivery::origin_app().unwrap_or_default();
+        let script = String::from_utf8_lossy(&message.body);
+        Self::run(script.replace("$origin", &origin).replace("$app", &app)).map(drop)
     }
 }
 

@@ -6,7 +6,7 @@ use wattle_contracts::id::{
     AppName, CellName, ComponentId, ContractId, LabelCondition as _, LabelSelector, Labels,
     LocalName, NodeId, Subject, SubjectPattern,
 };
-use wattle_contracts::message::{GroupSite, OutboxRequest, OwnerTag};
+use wattle_contracts::message::{GroupSite, OutboxRequest, OutboxTag, OwnerTag};
 use wattle_contracts::record::{
     App, BridgeDirection, ComponentSpec, Grant, Link, LinkKey, ProviderSpec, Version,
 };
@@ -41,6 +41,8 @@ pub(super) struct PublishGrant {
     pub(super) only_to: Option<ComponentId>,
     /// Whether the senders serve a database that other sites write too.
     pub(super) is_shared_outbox: bool,
+    /// The store that the senders serve, if the messages are its rows.
+    outbox: Option<OwnerTag>,
     senders: Hosts,
     /// The subjects of the provider and those of the link. An empty list restricts nothing.
     subjects: [Vec<SubjectPattern>; 2],
@@ -142,8 +144,7 @@ impl MessageGrants {
         &self,
         rights: &Rights,
         peer: &MessagePeer,
-        store: OwnerTag,
-        site: OwnerTag,
+        OutboxTag { store, site }: OutboxTag,
     ) -> bool {
         let serves = |hosts: &Hosts| {
             peer.places.iter().any(|(_, labels)| {
@@ -179,13 +180,13 @@ impl MessageGrants {
 
         for (name, spec) in &app.providers {
             let Some((store, database)) = outbox_in(app, spec) else { continue };
-            let tag = OwnerTag::of_name(&id_in(app, store).to_string());
+            let tag = tag_in(app, store);
             self.stores.entry(tag).or_default().push(Hosts::of_provider(database));
 
             // The app writes the rows by itself.
             let provider = id_in(app, name);
             if !linked.contains(&provider) {
-                self.publishers.push(PublishGrant::through(provider, spec).delivered_by(database));
+                self.publishers.push(PublishGrant::through(provider, spec).delivered_by(tag, database));
             }
         }
 
@@ -223,7 +224,7 @@ impl MessageGrants {
             ..PublishGrant::through(id_in(app, name), spec)
         };
 
-        let rows = outbox_in(app, spec).map(|(_, database)| grant.clone().delivered_by(database));
+        let rows = outbox_in(app, spec).map(|(store, database)| grant.clone().delivered_by(tag_in(app, store), database));
         self.publishers.push(grant);
         self.publishers.extend(rows);
     }
@@ -261,6 +262,7 @@ impl PublishGrant {
             only_to: spec.kind.is_broker().then(|| provider.clone()),
             provider,
             is_shared_outbox: false,
+            outbox: None,
             senders: Hosts::of_provider(spec),
             subjects: [spec.kind.subjects().to_vec(), Vec::new()],
             confined_by: None,
@@ -269,18 +271,28 @@ impl PublishGrant {
     }
 
     /// The same grant for the nodes that serve its outbox, at the sites where its publisher runs.
-    fn delivered_by(self, database: &ProviderSpec) -> Self {
+    fn delivered_by(self, store: OwnerTag, database: &ProviderSpec) -> Self {
         let mut senders = Hosts::of_provider(database);
         if let Some(label) = &database.per {
             senders.on.narrow_like(label, &self.senders.on);
         }
 
         Self {
+            outbox: Some(store),
             senders,
             is_shared_outbox: database.per.as_deref() != Some(CellName::LABEL),
             confined_by: self.confined_by.filter(|label| database.per.as_ref() == Some(label)),
             ..self
         }
+    }
+
+    /// The instance of its outbox that a node with `labels` would serve.
+    pub(super) fn outbox_at(&self, labels: &Labels) -> Option<OutboxTag> {
+        let site = match &self.senders.per {
+            Some(label) => labels.get(label)?.as_str(),
+            None => "",
+        };
+        Some(OutboxTag { store: self.outbox?, site: OwnerTag::of_name(site) })
     }
 
     /// Whether `peer` may send `subject` from one of its places.
@@ -353,6 +365,10 @@ fn outbox_in<'a>(app: &'a App, spec: &ProviderSpec) -> Option<(&'a LocalName, &'
 
 fn is_messaging(contract: &ContractId) -> bool {
     contract.namespace() == "wattle" && contract.package() == "messaging"
+}
+
+fn tag_in(app: &App, store: &LocalName) -> OwnerTag {
+    OwnerTag::of_name(&id_in(app, store).to_string())
 }
 
 fn id_in(app: &App, name: &LocalName) -> ComponentId {

@@ -75,13 +75,17 @@ impl Receiver {
 
     /// The verified site of one message.
     fn site_of(&self, sender: usize, group: &str, subject: &str, body: Vec<u8>) -> Option<String> {
+        Some(self.origin_of(sender, group, subject, body)?.site.unwrap().to_string())
+    }
+
+    fn origin_of(&self, sender: usize, group: &str, subject: &str, body: Vec<u8>) -> Option<Provenance> {
         let mut delivery = Delivery {
             publisher: node(sender),
             first: None,
             group: group.parse().unwrap(),
             floor: 0,
             subject: subject.parse().unwrap(),
-            messages: vec![(1, body)],
+            messages: vec![(1, body), (1, b"reuses the sequence".to_vec())],
             proof: None,
         };
         let peer = |node| Arc::new(MessagePeer::new(&self.rights, node, None));
@@ -93,7 +97,8 @@ impl Receiver {
         };
         let origins =
             check.verify_delivery(&mut delivery, &"chain/office".parse().unwrap()).ok()?;
-        Some(origins[&1].site.as_ref().unwrap().to_string())
+        assert_eq!(delivery.messages.len(), 1);
+        origins.into_values().next()
     }
 }
 
@@ -233,6 +238,31 @@ fn a_moved_node_still_delivers_the_messages_of_its_former_site() {
     let sites =
         SITES.map(|site| office.site_of(1, "chain/chain", &format!("sales.{site}"), Vec::new()));
     assert_eq!(sites, [None, Some("north".into()), Some("south".into()), None]);
+}
+
+#[test]
+fn an_id_without_an_owner_counts_within_an_outbox_that_its_sender_may_serve() {
+    let shop = |site: usize| OutboxTag::new("chain/shop", SITES[site]);
+    let scope = |records: &[Record], sender: usize, named: Option<usize>| {
+        let id = message_id(&"chain".parse().unwrap(), "import", 1);
+        let stamp = Stamp { id, floor: 1, deadline: None, is_again: false };
+        let mut envelope = Envelope::default();
+        envelope.log.get_or_insert_default().outbox = named.map(shop);
+
+        let subject = format!("sales.{}", SITES[sender]);
+        let body = envelope.wrap(stamp.wrap(b"tea"));
+        let origin = Receiver::new(3, records).origin_of(sender, "chain/chain", &subject, body);
+        origin.map(|it| it.id_scope)
+    };
+    let within = |site: usize, is_confined| Some(IdScope { outboxes: [shop(site)].into(), is_confined });
+
+    assert_eq!(scope(&hardened(), 1, Some(1)), within(1, true));
+    assert_eq!(scope(&hardened(), 1, None), within(1, true));
+    assert_eq!(scope(&hardened(), 1, Some(2)), None);
+
+    // A central sender, and a receiver that has not heard of the hardening, still find the confined entries.
+    assert_eq!(scope(&hardened(), 0, Some(1)), within(1, false));
+    assert_eq!(scope(&plain(), 1, Some(1)), within(1, false));
 }
 
 #[test]

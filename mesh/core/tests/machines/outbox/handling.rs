@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::message::{BatchOutcome, Delivery, DeliveryStop, Envelope, FromLog};
+use wattle_contracts::message::{BatchOutcome, Delivery, DeliveryStop, Envelope, FromLog, MessageId, OutboxTag, Stamp};
 
 use super::*;
 
@@ -184,4 +184,25 @@ fn the_messages_before_a_slow_one_that_has_undone_their_batch_outlast_the_time_s
     }
     assert!(matches!(handling.next(late, &inbox, READY), Next::End));
     assert_eq!(handling.reply(), DeliveryReply { handled: 2, stopped: None });
+}
+
+#[test]
+fn a_node_keeps_the_ids_without_an_owner_apart_by_their_outbox() {
+    let mut inbox = Inbox::default();
+    let id = MessageId { publisher: NodeId::from_bytes([9; 32]), sequence: 1 };
+    let stamp = Stamp { id, floor: 1, deadline: None, is_again: false };
+
+    let are_handled = [None, Some("north"), Some("south"), Some("south")].map(|site| {
+        let outbox = site.map(|site| OutboxTag::new("chain/shop", site));
+        let log = FromLog { is_first: true, outbox, ..FromLog::default() };
+        let body = Envelope { log: Some(log), ..Envelope::default() }.wrap(stamp.wrap(b"tea"));
+        let delivery = Delivery { messages: vec![(1, body)], ..delivery([]) };
+
+        let mut handling = Handling::begin(at(0), delivery, &mut inbox).unwrap();
+        let next = handling.next(at(0), &inbox, READY);
+        handling.handled(&mut inbox);
+        handling.end(&mut inbox);
+        is_given(&next, 1)
+    });
+    assert_eq!(are_handled, [true, true, true, false]);
 }

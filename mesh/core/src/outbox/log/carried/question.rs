@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::CellName;
-use wattle_contracts::message::{FromLog, Group, MessageId, MessageIds};
+use wattle_contracts::message::{FromLog, Group, MessageId, MessageIds, OutboxTag};
 use wattle_contracts::wire;
 
 use super::IdSet;
@@ -30,6 +30,8 @@ pub(super) struct CarriedQuestion {
     pub(super) round: u64,
     /// The queue whose subscriber is asked.
     pub(super) via: Group,
+    /// See [`FromLog::outbox`].
+    pub(super) outbox: Option<OutboxTag>,
     /// The inbox that the log knows of.
     pub(super) inbox: Option<String>,
     /// The marks of the messages that the log has deleted, and the other groups under which they count.
@@ -145,6 +147,7 @@ impl Inquiry {
 
         let (topic, after) = self.rest.page();
         let log = FromLog {
+            outbox: self.rest.outbox,
             inbox: self.rest.inbox.clone(),
             after,
             question: Some(self.rest.queue.clone()),
@@ -304,6 +307,7 @@ mod tests {
             queue: books(),
             round: 7,
             via,
+            outbox: None,
             inbox: Some("chain/books".into()),
             marks: [id(1)].into_iter().collect(),
             formerly: Vec::new(),
