@@ -196,7 +196,8 @@ impl InboxEntry {
         let [group, declared] = self.groups();
         let suffixes: serde_json::Value =
             self.outboxes.iter().map(ToString::to_string).chain([String::new()]).collect();
-        let [pairs, renamed, suffixes] = [pairs, renamed.into(), suffixes].map(|it| SqlValue::Text(it.to_string()));
+        let [pairs, renamed, suffixes] =
+            [pairs, renamed.into(), suffixes].map(|it| SqlValue::Text(it.to_string()));
         let parameters = vec![pairs, group, declared, renamed, suffixes];
         SqlStatement { text: LOOK_UP.into(), parameters, returns_rows: true }
     }

@@ -191,7 +191,8 @@ impl Machine {
         let open = |(id, body): (MessageId, Vec<u8>)| -> Result<Message, CallError> {
             let (arrival, body) = handling.open(id, body);
             let origin = one.origins.get(&id.sequence).cloned().unwrap_or_default();
-            let inbox = inbox_entry(&self.desired, &component, &arrival, &origin.id_scope, cx.wall)?;
+            let inbox =
+                inbox_entry(&self.desired, &component, &arrival, &origin.id_scope, cx.wall)?;
             let site = origin.site.map(|site| site.to_string());
             let app = origin.app.map(|app| app.to_string());
             let subject = handling.subject().to_string();

@@ -10,8 +10,8 @@ use wattle_contracts::provider::{SqlReply, SqlStatement, SqlValue};
 use wattle_contracts::record::{StoreEvent, StoreEventKind, StoreInstance};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
-    Arrival, Conditions, Handling, IdScope, Inbox, Next, Refused, Remembered, SendOutcome, check_delivery,
-    inbox_entry,
+    Arrival, Conditions, Handling, IdScope, Inbox, Next, Refused, Remembered, SendOutcome,
+    check_delivery, inbox_entry,
 };
 
 use crate::air_gap::CARRIER;
@@ -196,7 +196,13 @@ impl Run {
         body: &[u8],
     ) -> Result<(), CallError> {
         let reader = Reader::of(&arrival.group).unwrap();
-        let entry = inbox_entry(&self.declared.desired, component, arrival, &IdScope::default(), self.wall())?;
+        let entry = inbox_entry(
+            &self.declared.desired,
+            component,
+            arrival,
+            &IdScope::default(),
+            self.wall(),
+        )?;
         assert!(entry.is_some() || !arrival.is_question(), "a question has reached a handler");
         let number = str::from_utf8(body).unwrap().parse::<usize>().ok();
         if let Some(number) = number {

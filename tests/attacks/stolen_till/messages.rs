@@ -1,5 +1,6 @@
 //! Messages in the name of another site or app, with another's ids, and for another's subscribers.
 
+use async_nats::jetstream::{self, stream};
 use wattle_contracts::call::{Encoding, ErrorKind, Relay, Source};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::message::{Delivery, Envelope, FromLog, LiveMessage, MessageId, Stamp};
@@ -7,10 +8,12 @@ use wattle_contracts::record::RecordKey;
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{CONTRACT, WRAPPED_DELIVERY_FUNCTION};
 use wattle_mesh_net::{Declaration, Runs};
-use wattle_tests::TestNode;
 use wattle_tests::command::Answer;
 use wattle_tests::manifest::ManifestText;
+use wattle_tests::requirement::programs;
+use wattle_tests::servers::nats;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestNode, ports};
 
 use super::Chain;
 use crate::liar::rule;
@@ -81,6 +84,43 @@ group = "audits"
 component = "lane"
 subjects = ["lanes"]
 group = "lanes"
+"#;
+
+/// Only `south` connects to the broker at `URL`.
+const BROKER_APP: &str = r#"app = "chain"
+
+[component.office]
+wasm = "dispatcher.wasm"
+on = { cell = "hq" }
+uses = ["books"]
+
+[provider.books]
+contract = "wattle:sql"
+on = { cell = "hq" }
+
+[provider.scales]
+contract = "wattle:messaging"
+backend = "nats"
+settings = { url = "URL", stream = "ALL" }
+on = { cell = "south" }
+
+[[bridge]]
+to = "scales"
+subjects = ["scale.out"]
+
+[[bridge]]
+from = "scales"
+subjects = ["scale.bridged"]
+
+[[subscribe]]
+component = "office"
+subjects = ["scale.bridged"]
+
+[[subscribe]]
+component = "office"
+from = "scales"
+subjects = ["scale.direct"]
+group = "direct"
 "#;
 
 /// The body of a message whose handler notes `what`, with the site that it is told.
@@ -235,8 +275,17 @@ async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
     // It guesses the ids of rows that south's app writes by itself, and uses up only its own. A repeated row counts once.
     let publisher = NodeId::from_bytes(*Digest::of(b"outbox chain import").as_bytes());
     for sequence in [1, 61] {
-        let stamp = Stamp { id: MessageId { publisher, sequence }, floor: sequence, deadline: None, is_again: false };
-        let log = FromLog { inbox: Some("chain/books".into()), retained_from: sequence, ..FromLog::default() };
+        let stamp = Stamp {
+            id: MessageId { publisher, sequence },
+            floor: sequence,
+            deadline: None,
+            is_again: false,
+        };
+        let log = FromLog {
+            inbox: Some("chain/books".into()),
+            retained_from: sequence,
+            ..FromLog::default()
+        };
         let envelope = Envelope { log: Some(log), ..Envelope::default() };
         deliver("sales.north", envelope.wrap(stamp.wrap(note("guess").as_bytes()))).await.unwrap();
         seen += " guess@north";
@@ -296,4 +345,39 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
 
     apply(chain, &granted).await.ok();
     has_seen(chain, "new@south old@south").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_broker_of_a_site_still_exchanges_messages_with_the_office() {
+    if !programs("the_broker_of_a_site_still_exchanges_messages_with_the_office", &["nats-server"])
+    {
+        return;
+    }
+    let chain = &Chain::start().await;
+    let server = nats::start(chain.mesh.folder(), ports::tcp().port(), nats::JETSTREAM).await;
+    let url = format!("nats://127.0.0.1:{}", server.port());
+    let client = server.until("accept a client", async || async_nats::connect(&url).await).await;
+    let broker = jetstream::new(client);
+    let config = stream::Config {
+        name: "ALL".into(),
+        subjects: vec!["scale.>".into()],
+        ..stream::Config::default()
+    };
+    let mut kept = broker.create_stream(config).await.unwrap();
+
+    apply(chain, &BROKER_APP.replace("URL", &url)).await.ok();
+    run(chain, &chain.office, "chain/office", "CREATE TABLE IF NOT EXISTS seen (what text)", "ok(")
+        .await;
+    chain.as_admin(&chain.office, &["publish", "scale.out", "tare", "--durable"]).await.ok();
+    eventually("south has subscribed, and passed the message on", PATIENCE, async || {
+        let state = &kept.info().await.unwrap().state;
+        let counts = (state.messages, state.consumer_count);
+        holds(counts == (1, 2), counts)
+    })
+    .await;
+
+    broker.publish("scale.bridged", note("bridged").into()).await.unwrap().await.unwrap();
+    has_seen(chain, "bridged@south").await;
+    broker.publish("scale.direct", note("$app").into()).await.unwrap().await.unwrap();
+    has_seen(chain, "bridged@south chain@south").await;
 }

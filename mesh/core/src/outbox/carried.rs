@@ -273,7 +273,12 @@ impl Carried {
     }
 
     /// Sets the site for which a queue is packed, and saves it if it is new.
-    fn set_packed_for(&mut self, key: &QueueKey, site: Option<&CellName>, actions: &mut Vec<Action>) {
+    fn set_packed_for(
+        &mut self,
+        key: &QueueKey,
+        site: Option<&CellName>,
+        actions: &mut Vec<Action>,
+    ) {
         let before = match site {
             Some(site) => self.packed_for.insert(key.clone(), site.clone()),
             None => self.packed_for.remove(key),

@@ -7,7 +7,8 @@ use std::time::Duration;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{
-    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, FromLog, Group, IdOwner, MessageId, Stamp,
+    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, FromLog, Group, IdOwner,
+    MessageId, Stamp,
 };
 use wattle_contracts::wire::reasons::Reason;
 
@@ -309,8 +310,10 @@ impl Handling {
             // The sequence of a row changes when its node restarts, and its id does not.
             (Some(log), Some(Stamp { id, floor, .. }), _) if log.is_first => {
                 // An id without an owner gets its outbox as one, so that no other sender can use it up.
-                let owner = log.outbox.filter(|_| IdOwner::of(id.publisher).is_none()).map(IdOwner::Store);
-                let publisher = owner.map_or(id.publisher, |it| it.publisher(*id.publisher.as_bytes()));
+                let owner =
+                    log.outbox.filter(|_| IdOwner::of(id.publisher).is_none()).map(IdOwner::Store);
+                let publisher =
+                    owner.map_or(id.publisher, |it| it.publisher(*id.publisher.as_bytes()));
                 Memory::Run { id: MessageId { publisher, ..id }, first: id.sequence, floor }
             }
             (.., Some(first)) => Memory::Run { id: self.id(sequence), first, floor: self.floor },

@@ -70,7 +70,8 @@ pub fn inbox_entry(
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
     // Asking changes nothing, so the log's word is enough for that.
     let asks_outbox = after.iter().any(|earlier| IdOwner::of(earlier.publisher).is_none());
-    let outbox = log.as_ref().and_then(|log| log.outbox).filter(|_| asks_outbox && !scope.is_confined);
+    let outbox =
+        log.as_ref().and_then(|log| log.outbox).filter(|_| asks_outbox && !scope.is_confined);
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
     let declared = subscriptions.map(|it| {
         (Group::new(group.app.clone(), it.group.clone()).to_string(), it.component.to_string())
@@ -170,7 +171,8 @@ mod tests {
                 formerly: Vec::new(),
                 log,
             };
-            inbox_entry(&desired, &component, &arrival, &IdScope::default(), UnixMillis(0)).map_err(|error| error.kind)
+            inbox_entry(&desired, &component, &arrival, &IdScope::default(), UnixMillis(0))
+                .map_err(|error| error.kind)
         };
 
         assert_eq!(entry("chain/books", None), Ok(None));

@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Subject};
-use wattle_contracts::message::{OutboxTag, Group, GroupSite, MessageId};
+use wattle_contracts::message::{Group, GroupSite, MessageId, OutboxTag};
 use wattle_contracts::provider::{SqlError, SqlReply};
 use wattle_contracts::record::App;
 use wattle_contracts::trust::UnixMillis;

@@ -162,10 +162,18 @@ impl OriginCheck<'_> {
                 let own = claim.target.and_then(|target| self.own_instance(target));
                 let claim = OriginClaim { to: own.as_ref().or(claim.to), ..claim };
                 let (grant, site) = self.find_grant(&publisher, claim)?;
-                return Ok(Provenance { site, app: Some(grant.provider.app.clone()), ..Provenance::default() });
+                return Ok(Provenance {
+                    site,
+                    app: Some(grant.provider.app.clone()),
+                    ..Provenance::default()
+                });
             }
         }
-        Ok(Provenance { site: claim.site.or(publisher.site()).cloned(), app: claim.app.cloned(), ..Provenance::default() })
+        Ok(Provenance {
+            site: claim.site.or(publisher.site()).cloned(),
+            app: claim.app.cloned(),
+            ..Provenance::default()
+        })
     }
 
     /// Verifies the messages of a delivery for `target`, and returns their origins by sequence. It ends the delivery before the first
@@ -270,7 +278,11 @@ impl OriginCheck<'_> {
     }
 
     /// The scope of an id without an owner. Its log has `named` the outbox, unless it is a copy, as in a bundle.
-    fn id_scope(&self, claim: OriginClaim<'_>, named: Option<OutboxTag>) -> Result<IdScope, OriginRefusal> {
+    fn id_scope(
+        &self,
+        claim: OriginClaim<'_>,
+        named: Option<OutboxTag>,
+    ) -> Result<IdScope, OriginRefusal> {
         let grants = self.desired.message_grants();
         let peer = (self.peer)(claim.publisher);
         let is_confined = self.rights.is_hardened() && !self.believes(&peer);
@@ -278,7 +290,8 @@ impl OriginCheck<'_> {
         let mut outboxes: BTreeSet<OutboxTag> = named.into_iter().collect();
         if named.is_none() {
             for grant in grants.covering(claim.subject, claim.target) {
-                outboxes.extend(peer.places.iter().filter_map(|(_, labels)| grant.outbox_at(labels)));
+                outboxes
+                    .extend(peer.places.iter().filter_map(|(_, labels)| grant.outbox_at(labels)));
             }
         }
 

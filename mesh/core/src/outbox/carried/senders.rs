@@ -55,14 +55,20 @@ impl Outbox {
         let group = answered.or_else(|| holding.name.split_once(' ')?.0.parse().ok());
         group.is_some_and(|group| {
             // No record says where a removed group was. An answer settles no message.
-            router
-                .is_behind(site, &group)
-                .unwrap_or_else(|| is_answer || !self.holds_for_others(&group, holding, site, rights.first(router.me)))
+            router.is_behind(site, &group).unwrap_or_else(|| {
+                is_answer || !self.holds_for_others(&group, holding, site, rights.first(router.me))
+            })
         })
     }
 
     /// Whether `holding` names a queue of `group` with messages that were not packed for `site`.
-    fn holds_for_others(&self, group: &Group, holding: &Holding, site: &CellName, me: NodeId) -> bool {
+    fn holds_for_others(
+        &self,
+        group: &Group,
+        holding: &Holding,
+        site: &CellName,
+        me: NodeId,
+    ) -> bool {
         self.included_queues(group).any(|(key, queue)| {
             queue.accounts().next().is_some()
                 && self.carried.packed_for.get(key) != Some(site)

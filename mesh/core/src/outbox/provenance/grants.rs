@@ -186,7 +186,8 @@ impl MessageGrants {
             // The app writes the rows by itself.
             let provider = id_in(app, name);
             if !linked.contains(&provider) {
-                self.publishers.push(PublishGrant::through(provider, spec).delivered_by(tag, database));
+                self.publishers
+                    .push(PublishGrant::through(provider, spec).delivered_by(tag, database));
             }
         }
 
@@ -224,7 +225,8 @@ impl MessageGrants {
             ..PublishGrant::through(id_in(app, name), spec)
         };
 
-        let rows = outbox_in(app, spec).map(|(store, database)| grant.clone().delivered_by(tag_in(app, store), database));
+        let rows = outbox_in(app, spec)
+            .map(|(store, database)| grant.clone().delivered_by(tag_in(app, store), database));
         self.publishers.push(grant);
         self.publishers.extend(rows);
     }

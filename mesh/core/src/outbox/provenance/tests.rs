@@ -16,8 +16,8 @@ use wattle_contracts::trust::{
 use super::*;
 use crate::outbox::transactional::message_id;
 use crate::outbox::{
-    Action, Gap, OutboxTime, PackRequest, Reach, Batch, BatchError, CarriedMessage, Config, LiveFunction, MessageCall, Outbox, Pass,
-    SiteDirectory, Stream, Subscriptions,
+    Action, Batch, BatchError, CarriedMessage, Config, Gap, LiveFunction, MessageCall, Outbox,
+    OutboxTime, PackRequest, Pass, Reach, SiteDirectory, Stream, Subscriptions,
 };
 
 const AUTHORITY: usize = 99;
@@ -78,7 +78,13 @@ impl Receiver {
         Some(self.origin_of(sender, group, subject, body)?.site.unwrap().to_string())
     }
 
-    fn origin_of(&self, sender: usize, group: &str, subject: &str, body: Vec<u8>) -> Option<Provenance> {
+    fn origin_of(
+        &self,
+        sender: usize,
+        group: &str,
+        subject: &str,
+        body: Vec<u8>,
+    ) -> Option<Provenance> {
         let mut delivery = Delivery {
             publisher: node(sender),
             first: None,
@@ -254,7 +260,8 @@ fn an_id_without_an_owner_counts_within_an_outbox_that_its_sender_may_serve() {
         let origin = Receiver::new(3, records).origin_of(sender, "chain/chain", &subject, body);
         origin.map(|it| it.id_scope)
     };
-    let within = |site: usize, is_confined| Some(IdScope { outboxes: [shop(site)].into(), is_confined });
+    let within =
+        |site: usize, is_confined| Some(IdScope { outboxes: [shop(site)].into(), is_confined });
 
     assert_eq!(scope(&hardened(), 1, Some(1)), within(1, true));
     assert_eq!(scope(&hardened(), 1, None), within(1, true));
@@ -323,7 +330,8 @@ fn only_the_site_for_which_they_were_packed_confirms_the_messages_of_a_removed_g
     };
 
     let mut actions = Vec::new();
-    let request = PackRequest { me: node(0), key: &key(0), site: &cell(1), theirs: &[], one_way: None };
+    let request =
+        PackRequest { me: node(0), key: &key(0), site: &cell(1), theirs: &[], one_way: None };
     outbox.begin_packing(OutboxTime(0), request, &AllAtNorth, &mut actions);
     assert_eq!(believed(&outbox), [true, false]);
 

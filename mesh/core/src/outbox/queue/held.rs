@@ -72,10 +72,13 @@ impl Queue {
             held.keys().take_while(move |sequence| is_old(*account, *sequence))
         });
         let due = old.filter(|sequence| {
-            self.parked.get(sequence).map_or_else(|| self.is_idle(*sequence), |it| !it.is_unverified)
+            self.parked
+                .get(sequence)
+                .map_or_else(|| self.is_idle(*sequence), |it| !it.is_unverified)
         });
         for sequence in due.take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
-            let refusal = self.entries.get(sequence).and_then(|it| self.unverified.get(&it.subject));
+            let refusal =
+                self.entries.get(sequence).and_then(|it| self.unverified.get(&it.subject));
             let how = refusal.cloned().map_or(Settled::Expired, Settled::Parked);
             self.settle_any(group, sequence, how, actions);
         }

@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::message::{BatchOutcome, Delivery, DeliveryStop, Envelope, FromLog, MessageId, OutboxTag, Stamp};
+use wattle_contracts::message::{
+    BatchOutcome, Delivery, DeliveryStop, Envelope, FromLog, MessageId, OutboxTag, Stamp,
+};
 
 use super::*;
 
