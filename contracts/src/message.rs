@@ -28,7 +28,7 @@ pub use self::outbox_call::{
 };
 pub use self::request::{MessageRequestError, REQUEST_FUNCTION, RequestFailure, RequestOutcome};
 pub use self::site::GroupSite;
-pub use self::stamp::Stamp;
+pub use self::stamp::{Formers, Stamp};
 pub use self::transactional::Published;
 use crate::id::{AppName, Digest, IdError, LocalName, NodeId, Subject};
 use crate::key::{Purpose, Signature, SigningKey};

@@ -45,8 +45,9 @@ pub struct FromLog {
     pub site: Option<CellName>,
     /// A new id that the inbox records now, even if it has the message already. A restore to any earlier moment lacks it.
     pub bookmark: Option<MessageId>,
-    /// The store of the log, unless that is on a node. The ids that name no owner count within it.
-    pub outbox: Option<OutboxTag>,
+    /// The store of the log, unless that is on a node. The ids that name no owner count within it. The stores from whose backups
+    /// it was filled follow, since an inbox may have its rows under those.
+    pub outboxes: Vec<OutboxTag>,
 }
 
 /// A list of ids that names each run of one publisher once.

@@ -126,8 +126,8 @@ pub struct InboxEntry {
     pub bookmark: Option<InboxKey>,
     /// The outboxes whose own entries count, besides those that count for all senders.
     pub outboxes: BTreeSet<OutboxTag>,
-    /// Whether the message is recorded only for those outboxes.
-    pub is_confined: bool,
+    /// The outboxes for which the message is recorded. Without any, it counts for all senders.
+    pub confined_to: BTreeSet<OutboxTag>,
     /// Whether its deadline has passed.
     pub is_late: bool,
 }
@@ -248,11 +248,11 @@ impl InboxEntry {
     }
 
     fn recorded_as(&self, key: &InboxKey) -> Vec<InboxKey> {
-        if !self.is_confined {
+        if self.confined_to.is_empty() {
             return vec![key.clone()];
         }
 
-        let streams = self.outboxes.iter().map(|outbox| format!("{}{outbox}", key.stream));
+        let streams = self.confined_to.iter().map(|outbox| format!("{}{outbox}", key.stream));
         streams.map(|stream| InboxKey { stream, sequence: key.sequence }).collect()
     }
 

@@ -4,7 +4,9 @@
 //! travels in front of the body.
 
 use super::id_owner::ON_NODE;
-use super::{Group, IdOwner, MessageId, OwnerTag};
+use serde::{Deserialize, Serialize};
+
+use super::{OutboxTag, Group, IdOwner, MessageId, OwnerTag};
 use crate::id::{ComponentId, Digest, NodeId};
 use crate::trust::UnixMillis;
 use crate::wire;
@@ -36,6 +38,15 @@ pub struct Stamp {
     pub is_again: bool,
 }
 
+/// The earlier names under which an inbox may have a row.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Formers {
+    /// See [`FromLog::formerly`](super::FromLog::formerly).
+    pub groups: Vec<Group>,
+    /// See [`FromLog::outboxes`](super::FromLog::outboxes).
+    pub outboxes: Vec<OutboxTag>,
+}
+
 impl Stamp {
     /// The publisher of the rows that `provider` has on `node`. An inbox follows them apart from the node's other messages.
     pub fn publisher_on_node(node: NodeId, provider: &ComponentId) -> NodeId {
@@ -60,20 +71,20 @@ impl Stamp {
         [MAGIC, &head, self.id.publisher.as_bytes(), &sequence, &floor, body].concat()
     }
 
-    /// Puts [`FromLog::formerly`](super::FromLog::formerly) in front of a stamped body, for a bundle, which has no envelopes.
-    pub fn wrap_formers(formers: &[Group], stamped: Vec<u8>) -> Vec<u8> {
-        match wire::encode(&formers) {
-            Ok(own) if !formers.is_empty() => [MAGIC, &[FORMER_GROUPS], &own, &stamped].concat(),
+    /// Puts `formers` in front of a stamped body, for a bundle, which has no envelopes.
+    pub fn wrap_formers(formers: &Formers, stamped: Vec<u8>) -> Vec<u8> {
+        match wire::encode(formers) {
+            Ok(own) if *formers != Formers::default() => [MAGIC, &[FORMER_GROUPS], &own, &stamped].concat(),
             _ => stamped,
         }
     }
 
-    /// Splits a body into the groups of [`Stamp::wrap_formers`], if it has any, and the rest.
-    pub fn split_formers(body: &[u8]) -> (Vec<Group>, &[u8]) {
+    /// Splits a body into the names of [`Stamp::wrap_formers`], if it has any, and the rest.
+    pub fn split_formers(body: &[u8]) -> (Formers, &[u8]) {
         let Some([FORMER_GROUPS, rest @ ..]) = body.strip_prefix(MAGIC) else {
-            return (Vec::new(), body);
+            return (Formers::default(), body);
         };
-        wire::decode_first(rest).unwrap_or((Vec::new(), body))
+        wire::decode_first(rest).unwrap_or((Formers::default(), body))
     }
 
     /// Undoes [`Stamp::wrap_formers`]. A node of 0.3 would pass the groups and the stamp to its handler.
@@ -127,7 +138,7 @@ mod tests {
             "07".repeat(32)
         );
         assert_eq!(hex::encode(&stamped), golden);
-        let formers = vec!["chain/books".parse().unwrap()];
+        let formers = Formers { groups: vec!["chain/books".parse().unwrap()], outboxes: vec![OutboxTag::new("chain/shop", "north")] };
         let stamped = Stamp::wrap_formers(&formers, stamped);
         assert_eq!(Stamp::split_formers(&stamped).0, formers);
         assert_eq!(Stamp::split(&stamped), (Some(stamp), &b"tea"[..]));

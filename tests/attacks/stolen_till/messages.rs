@@ -166,6 +166,18 @@ async fn has_seen(chain: &Chain, expected: &str) {
         .await;
 }
 
+/// Adds a row to an outbox of `south` by SQL, and waits until it is settled.
+async fn insert_row(chain: &Chain, store: &str, sequence: u64, what: &str) {
+        let body = note(what).replace('\'', "''");
+        let insert = format!(
+            "INSERT INTO wattle_outbox VALUES (NULL, 'import', {sequence}, 'sales', '', 'sales.south', CAST('{body}' AS blob))"
+        );
+    chain.as_admin(&chain.south, &["sql", store, "--cell", "south", &insert]).await.ok();
+
+    let waiting = "SELECT count(*) || ' wait' FROM wattle_outbox";
+    prints(chain, &chain.south, &["sql", store, "--cell", "south", waiting], "0 wait").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
     let chain = &Chain::start().await;
@@ -291,13 +303,7 @@ async fn a_member_publishes_and_receives_only_the_messages_of_its_own_site() {
         seen += " guess@north";
     }
     for (sequence, what) in [(1, "row"), (1, "again"), (2, "$app")] {
-        let body = note(what).replace('\'', "''");
-        let insert = format!(
-            "INSERT INTO wattle_outbox VALUES (NULL, 'import', {sequence}, 'sales', '', 'sales.south', CAST('{body}' AS blob))"
-        );
-        run(chain, south, "chain/till", &insert, "ok(").await;
-        let waiting = "SELECT count(*) || ' wait' FROM wattle_outbox";
-        prints(chain, south, &["sql", "chain/shop", "--cell", "south", waiting], "0 wait").await;
+        insert_row(chain, "chain/shop", sequence, what).await;
     }
     seen += " row@south chain@south";
     has_seen(chain, &seen).await;
@@ -345,6 +351,20 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
 
     apply(chain, &granted).await.ok();
     has_seen(chain, "new@south old@south").await;
+
+    // The inbox still recognizes an app's own row when its database is restored under another name.
+    run(chain, south, "chain/till", "send hq sales.south SELECT 1", "ok(").await;
+    insert_row(chain, "chain/shop", 1, "row").await;
+    let file = chain.mesh.folder().join("shop.backup");
+    let file = file.to_str().unwrap();
+    chain.as_admin(south, &["store", "backup", "chain/shop", file, "--cell", "south"]).await.ok();
+    let kiosk = "[provider.kiosk]\ncontract = \"wattle:sql\"\non = { cell = \"south\" }\nper = \"cell\"\n";
+    apply(chain, &(granted.replace("outbox = \"shop\"", "outbox = \"kiosk\"").replace("\"shop\", \"sales\"", "\"kiosk\", \"sales\"") + kiosk)).await.ok();
+    prints(chain, south, &["sql", "chain/kiosk", "--cell", "south", "SELECT 'ready'"], "ready").await;
+    chain.as_admin(south, &["store", "restore", file, "chain/kiosk", "--cell", "south", "--replace"]).await.ok();
+    insert_row(chain, "chain/kiosk", 1, "again").await;
+    insert_row(chain, "chain/kiosk", 2, "next").await;
+    has_seen(chain, "new@south old@south row@south next@south").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

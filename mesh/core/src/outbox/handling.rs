@@ -7,7 +7,7 @@ use std::time::Duration;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{
-    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, FromLog, Group, IdOwner,
+    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, Formers, FromLog, Group, IdOwner,
     MessageId, Stamp,
 };
 use wattle_contracts::wire::reasons::Reason;
@@ -75,8 +75,8 @@ pub struct Arrival {
     pub stamp: Stamp,
     /// Whether it is a row of a log, which can send it again.
     pub is_row: bool,
-    /// The groups that may have handled it in the place of this one.
-    pub formerly: Vec<Group>,
+    /// The groups that may have handled it in the place of this one, and the stores that may have sent it.
+    pub formerly: Formers,
     /// What that log has added for this delivery.
     pub log: Option<FromLog>,
 }
@@ -207,7 +207,7 @@ impl Handling {
     pub fn open(&self, id: MessageId, mut body: Vec<u8>) -> (Arrival, Vec<u8>) {
         let (Envelope { log, .. }, stamped) = Envelope::split(&body);
         let (carried, stamped) = Stamp::split_formers(stamped);
-        let formerly = log.as_ref().map_or(carried, |log| log.formerly.clone());
+        let formerly = log.as_ref().map_or(carried, |log| Formers { groups: log.formerly.clone(), outboxes: log.outboxes.clone() });
         let (stamp, published) = Stamp::split(stamped);
         body.drain(..body.len() - published.len());
 
@@ -311,7 +311,7 @@ impl Handling {
             (Some(log), Some(Stamp { id, floor, .. }), _) if log.is_first => {
                 // An id without an owner gets its outbox as one, so that no other sender can use it up.
                 let owner =
-                    log.outbox.filter(|_| IdOwner::of(id.publisher).is_none()).map(IdOwner::Store);
+                    log.outboxes.first().copied().filter(|_| IdOwner::of(id.publisher).is_none()).map(IdOwner::Store);
                 let publisher =
                     owner.map_or(id.publisher, |it| it.publisher(*id.publisher.as_bytes()));
                 Memory::Run { id: MessageId { publisher, ..id }, first: id.sequence, floor }

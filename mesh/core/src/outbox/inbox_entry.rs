@@ -2,7 +2,7 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::{Group, IdOwner, InboxEntry, InboxKey, MessageId, Stamp};
+use wattle_contracts::message::{Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
@@ -68,10 +68,9 @@ pub fn inbox_entry(
     let after: Vec<MessageId> = log.iter().flat_map(|log| log.after.iter()).collect();
     let named = if asked.is_some() { after.as_slice() } else { std::slice::from_ref(id) };
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
-    // Asking changes nothing, so the log's word is enough for that.
-    let asks_outbox = after.iter().any(|earlier| IdOwner::of(earlier.publisher).is_none());
-    let outbox =
-        log.as_ref().and_then(|log| log.outbox).filter(|_| asks_outbox && !scope.is_confined);
+    // A lookup changes nothing for other senders, so the log's word is enough for it.
+    let lacks_owner = after.iter().chain([id]).any(|it| IdOwner::of(it.publisher).is_none());
+    let claimed = formerly.outboxes.iter().take(OutboxTag::MAX_PER_LOG).filter(|_| lacks_owner);
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
     let declared = subscriptions.map(|it| {
         (Group::new(group.app.clone(), it.group.clone()).to_string(), it.component.to_string())
@@ -85,13 +84,13 @@ pub fn inbox_entry(
         floor: as_floor(*floor),
         forget_below: never_again.map(as_floor).filter(|below| *below > 0),
         after: after.iter().map(|earlier| key(asked.unwrap_or(group), *earlier)).collect(),
-        formerly: formerly
+        formerly: formerly.groups
             .iter()
             .flat_map(|former| named.iter().map(|id| key(former, *id)))
             .collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
-        outboxes: scope.outboxes.iter().copied().chain(outbox).collect(),
-        is_confined: scope.is_confined,
+        outboxes: scope.outboxes.iter().chain(claimed).copied().collect(),
+        confined_to: scope.outboxes.iter().copied().filter(|_| scope.is_confined).collect(),
         is_late,
     }))
 }
@@ -168,7 +167,7 @@ mod tests {
                 group: group.parse().unwrap(),
                 stamp,
                 is_row: true,
-                formerly: Vec::new(),
+                formerly: Default::default(),
                 log,
             };
             inbox_entry(&desired, &component, &arrival, &IdScope::default(), UnixMillis(0))

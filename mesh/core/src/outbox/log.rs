@@ -200,8 +200,8 @@ pub(super) struct Logs {
 struct Log {
     id: LogId,
     name: LogName,
-    /// The instance of its store, from its first task on. A log on the node has none.
-    outbox: Option<OutboxTag>,
+    /// See [`FromLog::outboxes`](wattle_contracts::message::FromLog::outboxes).
+    outboxes: Vec<OutboxTag>,
     on_node: Option<OnNode>,
     /// Number of times that it has discarded all that it knew.
     resets: u64,
@@ -288,16 +288,6 @@ fn versions<'a>(
     let declared = desired.update(app).map(|update| &update.declared);
     let previous = declared.and_then(|app| app.update.as_deref()).map(|update| &*update.previous);
     [desired.app(app), declared, previous].into_iter().flatten()
-}
-
-/// The tag of this node's instance of `store`.
-fn outbox_tag(desired: &DesiredState, store: &ComponentId) -> Option<OutboxTag> {
-    let spec = versions(desired, &store.app).find_map(|app| app.providers.get(&store.name))?;
-    let site = match &spec.per {
-        Some(label) => desired.labels().get(label)?.as_str(),
-        None => "",
-    };
-    Some(OutboxTag::new(&store.to_string(), site))
 }
 
 /// The queue for the messages that `group` no longer subscribes to.
@@ -494,9 +484,6 @@ impl Outbox {
         cx: LogContext<'_>,
         out: &mut LogOutput,
     ) -> Option<Request> {
-        if log.outbox.is_none() && !log.is_on_node() {
-            log.outbox = outbox_tag(cx.desired, &log.name.store);
-        }
         if log.load != Load::Nothing {
             return Some(Request::Load);
         }
@@ -560,7 +547,7 @@ impl Log {
         Self {
             id,
             name,
-            outbox: None,
+            outboxes: Vec::new(),
             on_node: None,
             resets: 0,
             load: Load::All,

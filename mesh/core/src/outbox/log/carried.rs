@@ -309,7 +309,7 @@ impl Outbox {
             queue: queue.clone(),
             round: position.round?,
             via,
-            outbox: log.outbox,
+            outboxes: log.outboxes.clone(),
             inbox: position.inbox.clone(),
             marks,
             formerly: log.other_names(queue),

@@ -224,7 +224,7 @@ impl CatchUp {
         let least = if walked { 1 } else { QUESTION_SIZE };
         let position = &log.subscribers.get(&self.queue)?.position;
         let own = FromLog {
-            outbox: log.outbox,
+            outboxes: log.outboxes.clone(),
             inbox: position.inbox.clone(),
             question: Some(self.queue.clone()),
             ..FromLog::default()
@@ -381,7 +381,7 @@ impl Log {
         let position = &self.subscribers.get(queue)?.position;
         let heads = position.heads();
         let about = FromLog {
-            outbox: self.outbox,
+            outboxes: self.outboxes.clone(),
             inbox: position.inbox.clone(),
             question: Some(queue.clone()),
             after: heads.iter().copied().collect(),

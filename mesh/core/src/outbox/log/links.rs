@@ -280,7 +280,7 @@ impl Outbox {
                 formerly: link.formerly().to_vec(),
                 site: link.details.as_ref().and_then(|details| details.site.clone()),
                 bookmark,
-                outbox: log.outbox,
+                outboxes: log.outboxes.clone(),
             })
         };
         sending.sequences.iter().map(&mut envelope).collect()

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_contracts::wire::reasons::Reason;
 
 use super::jobs::{Job, Purpose};
 use super::store::{Changes, Reply, Request, Usage};
 use super::{
-    CLOCK, Load, Log, LogContext, LogOutput, RESULT_DELAY, RETRY_DELAY, SMALL_PAGE, SUBSCRIPTIONS,
+    CLOCK, Load, Log, LogContext, LogOutput, RESULT_DELAY, RETRY_DELAY, SMALL_PAGE, SUBSCRIPTIONS, versions,
 };
+use crate::desired_state::DesiredState;
 use crate::outbox::{Action, Epoch, Outbox, OutboxTime};
 use crate::time::Time;
 
@@ -28,6 +30,9 @@ struct StoredClock {
     /// The first sequence of that node's [`Epoch`], which changes when it is restored.
     #[serde(default)]
     epoch: u64,
+    /// The stores that the log has been in, the latest first. A backup can be restored under another name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    outboxes: Vec<OutboxTag>,
 }
 
 impl Outbox {
@@ -67,8 +72,13 @@ impl Outbox {
         }
 
         log.clocks = Some(vec![clock]);
+        let present = outbox_tag(cx.desired, &log.name.store).filter(|_| !log.is_on_node());
+        log.outboxes = present.into_iter().collect();
         let mut is_from_backup = false;
         if let Some(clock) = stored::<StoredClock>(&values, CLOCK) {
+            log.outboxes.extend(clock.outboxes.iter().filter(|it| Some(**it) != present));
+            log.outboxes.truncate(OutboxTag::MAX_PER_LOG);
+
             let is_own = clock.node == cx.routes.router().me;
             is_from_backup = is_own && Epoch::of(clock.epoch) != log.epoch;
             let passed = if is_own { cx.time.0.saturating_sub(clock.node_time.0) } else { 0 };
@@ -122,7 +132,7 @@ impl Log {
 
         let time = self.clock(cx.time);
         let epoch = *self.epoch.sequences().start();
-        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time, epoch };
+        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time, epoch, outboxes: self.outboxes.clone() };
         let clock = text(&clock);
         if let Some(clocks) = &mut self.clocks {
             clocks.push(Some(clock.clone()));
@@ -181,6 +191,16 @@ impl Log {
         }
         Err(error)
     }
+}
+
+/// The tag of this node's instance of `store`.
+fn outbox_tag(desired: &DesiredState, store: &ComponentId) -> Option<OutboxTag> {
+    let spec = versions(desired, &store.app).find_map(|app| app.providers.get(&store.name))?;
+    let site = match &spec.per {
+        Some(label) => desired.labels().get(label)?.as_str(),
+        None => "",
+    };
+    Some(OutboxTag::new(&store.to_string(), site))
 }
 
 fn stored<T: DeserializeOwned>(values: &BTreeMap<String, String>, name: &str) -> Option<T> {

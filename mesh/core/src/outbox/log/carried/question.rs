@@ -30,8 +30,8 @@ pub(super) struct CarriedQuestion {
     pub(super) round: u64,
     /// The queue whose subscriber is asked.
     pub(super) via: Group,
-    /// See [`FromLog::outbox`].
-    pub(super) outbox: Option<OutboxTag>,
+    /// See [`FromLog::outboxes`].
+    pub(super) outboxes: Vec<OutboxTag>,
     /// The inbox that the log knows of.
     pub(super) inbox: Option<String>,
     /// The marks of the messages that the log has deleted, and the other groups under which they count.
@@ -147,7 +147,7 @@ impl Inquiry {
 
         let (topic, after) = self.rest.page();
         let log = FromLog {
-            outbox: self.rest.outbox,
+            outboxes: self.rest.outboxes.clone(),
             inbox: self.rest.inbox.clone(),
             after,
             question: Some(self.rest.queue.clone()),
@@ -307,7 +307,7 @@ mod tests {
             queue: books(),
             round: 7,
             via,
-            outbox: None,
+            outboxes: Vec::new(),
             inbox: Some("chain/books".into()),
             marks: [id(1)].into_iter().collect(),
             formerly: Vec::new(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, ComponentId, Subject};
-use wattle_contracts::message::{Group, MessageId, Stamp};
+use wattle_contracts::message::{Formers, Group, MessageId, Stamp};
 
 use super::ALL;
 use super::routing::{Checked, formerly};
@@ -149,8 +149,12 @@ impl Outbox {
 
         let (subject, through) = (&checked.subject, checked.from.through.as_ref());
         let sequence = if kind.is_copied {
-            let formers = if cx.routes.all_read_envelopes() { link.formerly() } else { &[] };
-            let body = Stamp::wrap_formers(formers, link.stamp().wrap(&row.body));
+            let mut formers = Formers::default();
+            if cx.routes.all_read_envelopes() {
+                formers.groups = link.formerly().to_vec();
+                formers.outboxes = log.outboxes.iter().skip(1).copied().collect();
+            }
+            let body = Stamp::wrap_formers(&formers, link.stamp().wrap(&row.body));
             self.copy((row.key.id(), kind.is_partial), (body, checked), taken, groups, out)
         } else {
             // Only a first delivery from the node's disk takes room from new messages.
