@@ -6,7 +6,7 @@
 use super::id_owner::ON_NODE;
 use serde::{Deserialize, Serialize};
 
-use super::{OutboxTag, Group, IdOwner, MessageId, OwnerTag};
+use super::{Group, IdOwner, MessageId, OutboxTag, OwnerTag};
 use crate::id::{ComponentId, Digest, NodeId};
 use crate::trust::UnixMillis;
 use crate::wire;
@@ -74,7 +74,9 @@ impl Stamp {
     /// Puts `formers` in front of a stamped body, for a bundle, which has no envelopes.
     pub fn wrap_formers(formers: &Formers, stamped: Vec<u8>) -> Vec<u8> {
         match wire::encode(formers) {
-            Ok(own) if *formers != Formers::default() => [MAGIC, &[FORMER_GROUPS], &own, &stamped].concat(),
+            Ok(own) if *formers != Formers::default() => {
+                [MAGIC, &[FORMER_GROUPS], &own, &stamped].concat()
+            }
             _ => stamped,
         }
     }
@@ -138,7 +140,10 @@ mod tests {
             "07".repeat(32)
         );
         assert_eq!(hex::encode(&stamped), golden);
-        let formers = Formers { groups: vec!["chain/books".parse().unwrap()], outboxes: vec![OutboxTag::new("chain/shop", "north")] };
+        let formers = Formers {
+            groups: vec!["chain/books".parse().unwrap()],
+            outboxes: vec![OutboxTag::new("chain/shop", "north")],
+        };
         let stamped = Stamp::wrap_formers(&formers, stamped);
         assert_eq!(Stamp::split_formers(&stamped).0, formers);
         assert_eq!(Stamp::split(&stamped), (Some(stamp), &b"tea"[..]));

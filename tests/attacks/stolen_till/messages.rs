@@ -168,10 +168,10 @@ async fn has_seen(chain: &Chain, expected: &str) {
 
 /// Adds a row to an outbox of `south` by SQL, and waits until it is settled.
 async fn insert_row(chain: &Chain, store: &str, sequence: u64, what: &str) {
-        let body = note(what).replace('\'', "''");
-        let insert = format!(
-            "INSERT INTO wattle_outbox VALUES (NULL, 'import', {sequence}, 'sales', '', 'sales.south', CAST('{body}' AS blob))"
-        );
+    let body = note(what).replace('\'', "''");
+    let insert = format!(
+        "INSERT INTO wattle_outbox VALUES (NULL, 'import', {sequence}, 'sales', '', 'sales.south', CAST('{body}' AS blob))"
+    );
     chain.as_admin(&chain.south, &["sql", store, "--cell", "south", &insert]).await.ok();
 
     let waiting = "SELECT count(*) || ' wait' FROM wattle_outbox";
@@ -358,10 +358,23 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
     let file = chain.mesh.folder().join("shop.backup");
     let file = file.to_str().unwrap();
     chain.as_admin(south, &["store", "backup", "chain/shop", file, "--cell", "south"]).await.ok();
-    let kiosk = "[provider.kiosk]\ncontract = \"wattle:sql\"\non = { cell = \"south\" }\nper = \"cell\"\n";
-    apply(chain, &(granted.replace("outbox = \"shop\"", "outbox = \"kiosk\"").replace("\"shop\", \"sales\"", "\"kiosk\", \"sales\"") + kiosk)).await.ok();
-    prints(chain, south, &["sql", "chain/kiosk", "--cell", "south", "SELECT 'ready'"], "ready").await;
-    chain.as_admin(south, &["store", "restore", file, "chain/kiosk", "--cell", "south", "--replace"]).await.ok();
+    let kiosk =
+        "[provider.kiosk]\ncontract = \"wattle:sql\"\non = { cell = \"south\" }\nper = \"cell\"\n";
+    apply(
+        chain,
+        &(granted
+            .replace("outbox = \"shop\"", "outbox = \"kiosk\"")
+            .replace("\"shop\", \"sales\"", "\"kiosk\", \"sales\"")
+            + kiosk),
+    )
+    .await
+    .ok();
+    prints(chain, south, &["sql", "chain/kiosk", "--cell", "south", "SELECT 'ready'"], "ready")
+        .await;
+    chain
+        .as_admin(south, &["store", "restore", file, "chain/kiosk", "--cell", "south", "--replace"])
+        .await
+        .ok();
     insert_row(chain, "chain/kiosk", 1, "again").await;
     insert_row(chain, "chain/kiosk", 2, "next").await;
     has_seen(chain, "new@south old@south row@south next@south").await;

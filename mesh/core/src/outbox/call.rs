@@ -147,7 +147,7 @@ impl Sending {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::message::{Formers, Envelope, MessageId};
+    use wattle_contracts::message::{Envelope, Formers, MessageId};
 
     use super::*;
 
@@ -156,7 +156,8 @@ mod tests {
         let node = NodeId::from_bytes([1; 32]);
         let id = MessageId { publisher: node, sequence: 1 };
         let stamped = Stamp { id, floor: 0, deadline: None, is_again: false }.wrap(b"tea");
-        let formers = Formers { groups: vec!["chain/books".parse().unwrap()], ..Formers::default() };
+        let formers =
+            Formers { groups: vec!["chain/books".parse().unwrap()], ..Formers::default() };
         let stored = Stamp::wrap_formers(&formers, stamped.clone());
         let delivered = |envelopes| {
             let sending = Sending {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{
-    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, Formers, FromLog, Group, IdOwner,
-    MessageId, Stamp,
+    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, Formers, FromLog, Group,
+    IdOwner, MessageId, Stamp,
 };
 use wattle_contracts::wire::reasons::Reason;
 
@@ -207,7 +207,10 @@ impl Handling {
     pub fn open(&self, id: MessageId, mut body: Vec<u8>) -> (Arrival, Vec<u8>) {
         let (Envelope { log, .. }, stamped) = Envelope::split(&body);
         let (carried, stamped) = Stamp::split_formers(stamped);
-        let formerly = log.as_ref().map_or(carried, |log| Formers { groups: log.formerly.clone(), outboxes: log.outboxes.clone() });
+        let formerly = log.as_ref().map_or(carried, |log| Formers {
+            groups: log.formerly.clone(),
+            outboxes: log.outboxes.clone(),
+        });
         let (stamp, published) = Stamp::split(stamped);
         body.drain(..body.len() - published.len());
 
@@ -310,8 +313,12 @@ impl Handling {
             // The sequence of a row changes when its node restarts, and its id does not.
             (Some(log), Some(Stamp { id, floor, .. }), _) if log.is_first => {
                 // An id without an owner gets its outbox as one, so that no other sender can use it up.
-                let owner =
-                    log.outboxes.first().copied().filter(|_| IdOwner::of(id.publisher).is_none()).map(IdOwner::Store);
+                let owner = log
+                    .outboxes
+                    .first()
+                    .copied()
+                    .filter(|_| IdOwner::of(id.publisher).is_none())
+                    .map(IdOwner::Store);
                 let publisher =
                     owner.map_or(id.publisher, |it| it.publisher(*id.publisher.as_bytes()));
                 Memory::Run { id: MessageId { publisher, ..id }, first: id.sequence, floor }

@@ -2,7 +2,9 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::message::{Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp};
+use wattle_contracts::message::{
+    Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp,
+};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
@@ -84,7 +86,8 @@ pub fn inbox_entry(
         floor: as_floor(*floor),
         forget_below: never_again.map(as_floor).filter(|below| *below > 0),
         after: after.iter().map(|earlier| key(asked.unwrap_or(group), *earlier)).collect(),
-        formerly: formerly.groups
+        formerly: formerly
+            .groups
             .iter()
             .flat_map(|former| named.iter().map(|id| key(former, *id)))
             .collect(),

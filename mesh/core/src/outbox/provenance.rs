@@ -272,7 +272,8 @@ impl OriginCheck<'_> {
         };
         let mut origin = self.verify(claim)?;
         if stamp.is_some_and(|stamp| IdOwner::of(stamp.id.publisher).is_none()) {
-            origin.id_scope = self.id_scope(claim, log.and_then(|log| log.outboxes.first().copied()))?;
+            origin.id_scope =
+                self.id_scope(claim, log.and_then(|log| log.outboxes.first().copied()))?;
         }
         Ok(Some(origin))
     }

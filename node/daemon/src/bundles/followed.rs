@@ -92,8 +92,8 @@ pub(crate) struct Carrier {
     folder: PathBuf,
     /// Held while a section is taken. Several nodes of the office may have a stick.
     taking: Mutex<()>,
-    /// For each store, the end of the last changes that arrived without their base.
-    refused: Mutex<BTreeMap<StoreInstance, Point>>,
+    /// For each follower, the end of the last changes that arrived without their base, until it has caught up.
+    refused: Mutex<BTreeMap<(Purpose, StoreInstance), Point>>,
 }
 
 /// The packing of one section.

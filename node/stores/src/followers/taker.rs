@@ -73,6 +73,11 @@ impl Taker {
         self.end.as_ref().map(|end| end.last)
     }
 
+    /// Whether the last segment ends with a whole state.
+    pub fn is_whole(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| end.is_whole())
+    }
+
     /// Puts the segments to use. Fails if they did not continue the archive.
     pub async fn finish(&self) -> Result<()> {
         let followers = &self.host.followers;

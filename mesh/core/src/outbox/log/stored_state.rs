@@ -12,7 +12,8 @@ use wattle_contracts::wire::reasons::Reason;
 use super::jobs::{Job, Purpose};
 use super::store::{Changes, Reply, Request, Usage};
 use super::{
-    CLOCK, Load, Log, LogContext, LogOutput, RESULT_DELAY, RETRY_DELAY, SMALL_PAGE, SUBSCRIPTIONS, versions,
+    CLOCK, Load, Log, LogContext, LogOutput, RESULT_DELAY, RETRY_DELAY, SMALL_PAGE, SUBSCRIPTIONS,
+    versions,
 };
 use crate::desired_state::DesiredState;
 use crate::outbox::{Action, Epoch, Outbox, OutboxTime};
@@ -132,7 +133,13 @@ impl Log {
 
         let time = self.clock(cx.time);
         let epoch = *self.epoch.sequences().start();
-        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time, epoch, outboxes: self.outboxes.clone() };
+        let clock = StoredClock {
+            time,
+            node: cx.routes.router().me,
+            node_time: cx.time,
+            epoch,
+            outboxes: self.outboxes.clone(),
+        };
         let clock = text(&clock);
         if let Some(clocks) = &mut self.clocks {
             clocks.push(Some(clock.clone()));

@@ -132,7 +132,8 @@ impl Cargo for SegmentCargo {
             let mut holdings = Vec::new();
             for (purpose, instance, holder) in self.0.host.holders(&is_relevant).await {
                 let has_office_copy = self.0.has_copy(&instance, &route.site).await?;
-                let refused = self.0.refused.lock().await.get(&instance).copied();
+                let refused =
+                    self.0.refused.lock().await.get(&(purpose, instance.clone())).copied();
                 let position = wire::encode(&Position { holder, has_office_copy, refused })?;
                 holdings.push((name_of(purpose, &instance), position));
             }
@@ -210,7 +211,7 @@ impl Cargo for SegmentCargo {
                 return Ok(Taken { warnings: vec![warning], ..Taken::default() });
             };
 
-            self.0.take_for_follower(turn, &instance, taker, frames).await
+            self.0.take_for_follower(turn, purpose, &instance, taker, frames).await
         })
     }
 }

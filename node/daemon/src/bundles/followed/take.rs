@@ -6,6 +6,7 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::id::Digest;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
+use wattle_mesh_core::following::Purpose;
 use wattle_node_stores::data_access::Section;
 use wattle_node_stores::followers::{MAX_SEGMENT_BYTES, MissingBase, Taker};
 use wattle_node_stores::office_copies::{Draft, Records};
@@ -36,6 +37,7 @@ impl Carrier {
     pub(super) async fn take_for_follower(
         &self,
         turn: &Turn,
+        purpose: Purpose,
         instance: &StoreInstance,
         mut taker: Taker,
         frames: Frames,
@@ -49,7 +51,7 @@ impl Carrier {
                 if finished.as_ref().is_err_and(anyhow::Error::is::<MissingBase>)
                     && let Some(end) = taker.end()
                 {
-                    self.refused.lock().await.insert(instance.clone(), end);
+                    self.refused.lock().await.insert((purpose, instance.clone()), end);
                 }
                 finished?;
             }
@@ -62,6 +64,11 @@ impl Carrier {
                 taken.items += u64::from(snapshot.add_to(&taker, preface).await?);
                 taker.finish().await?;
             }
+        }
+
+        // If the sender's clock is set back, the old refusal would also rule out newer bases.
+        if items > 0 && taker.is_whole() {
+            self.refused.lock().await.remove(&(purpose, instance.clone()));
         }
         Ok(taken)
     }
