@@ -146,7 +146,7 @@ impl Apply {
         let client = self.node.client()?;
         let command =
             command_line(&self.node, &["app", "apply", &self.manifest.display().to_string()]);
-        let app = SignedApp::read(&self.manifest, |_, file| Ok(file))?.declared_by(command);
+        let app = SignedApp::read(&self.manifest, |_, _, file| Ok(file))?.declared_by(command);
         let applied = self.declare.run(&self.node, &client, &app).await?;
         if self.node.json { print_json(&applied) } else { print(&applied.text()) }
     }
@@ -275,6 +275,6 @@ pub(super) fn command_line(node: &NodeArgs, args: &[&str]) -> String {
 
 /// Sends a manifest and its components to a node. Nothing is sent if the manifest is invalid.
 pub(crate) async fn send(client: &Client, path: &Path, changes: Changes) -> Result<ApplyReply> {
-    let app = SignedApp::read(path, |_, file| Ok(file))?;
+    let app = SignedApp::read(path, |_, _, file| Ok(file))?;
     app.apply(client, changes, &mut BTreeSet::new()).await
 }

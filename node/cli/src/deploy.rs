@@ -3,6 +3,7 @@
 mod flat;
 mod plan;
 mod receivers;
+mod signing;
 pub(super) mod urls;
 
 use std::io::{IsTerminal as _, Write as _};
@@ -11,7 +12,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::artifact;
 use wattle_contracts::id::{AppName, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::{Client, Names, NodesReply, PublishersReply};
@@ -20,13 +20,14 @@ use wattle_project::Project;
 
 pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
 pub(super) use self::receivers::lost_receivers;
+pub(super) use self::signing::{SigningRules, is_unsigned, signed};
 pub(super) use self::urls::Url;
 use super::apply::{
-    Declare, PlannedDrop, SignedApp, State, command_line, planned_drops, refused_migrations,
+    Declare, PlannedDrop, State, command_line, planned_drops, refused_migrations,
 };
 use super::output::{notes, print, print_json};
 use super::plan::without_code;
-use super::{NodeArgs, build, sign, versions};
+use super::{NodeArgs, build, versions};
 use crate::user_keys::UserKeys;
 
 /// Build and sign a project's app, show the changes, and deploy it.
@@ -45,7 +46,8 @@ pub(super) struct Deploy {
     /// Skip the build, and deploy the existing files.
     #[arg(long)]
     no_build: bool,
-    /// The private key that signs, instead of your own. It also signs the files that have a signature already.
+    /// The private key that signs, instead of your own. It also signs the files that have a signature already, unless
+    /// the publishers' rules need them unchanged.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     #[command(flatten)]
@@ -83,11 +85,8 @@ impl Deploy {
                 build::build(part).await??;
             }
         }
-        let sign = |is_built_here, file| match self.key {
-            Some(_) => signed_again(is_built_here, file, &key),
-            None => signed(is_built_here, file, &key),
-        };
-        let app = SignedApp::read(&project.manifest, sign)?.declared_by(self.command());
+        let rules = SigningRules::fetch(&client).await?;
+        let app = rules.read(&project.manifest, &key, self.key.is_some())?.declared_by(self.command());
         let name = app.manifest().app.clone();
         let declared = versions::in_force(&client, &name).await?;
         let plan = Plan::new(declared.as_ref(), app.manifest(), &app.code());
@@ -166,33 +165,6 @@ pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>)
     args.extend([folder.as_str()].into_iter().filter(|folder| !["", "."].contains(folder)));
     args.extend(key.iter().flat_map(|key| ["--key", key.as_str()]));
     command_line(node, &args)
-}
-
-/// Signs a component, unless it is built elsewhere and already signed. A module for WASI preview 1 is converted first.
-pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
-    if is_built_here || is_unsigned(&file)? {
-        Ok(artifact::sign_first(&sign::component_of(&file)?, key)?)
-    } else {
-        Ok(file)
-    }
-}
-
-/// Signs any file, so that it no longer depends on the keys that have signed it before.
-pub(super) fn signed_again(
-    is_built_here: bool,
-    file: Vec<u8>,
-    key: &SigningKey,
-) -> Result<Vec<u8>> {
-    // A new signature would hide that the file was changed after its publisher had signed it.
-    if !is_built_here && !is_unsigned(&file)? {
-        artifact::verify(&file, &artifact::signers(&file)?)?;
-    }
-    signed(true, file, key)
-}
-
-/// Whether a component or a module has no signature.
-pub(super) fn is_unsigned(file: &[u8]) -> Result<bool> {
-    Ok(artifact::signers(&sign::component_of(file)?)?.is_empty())
 }
 
 /// Fails unless the mesh trusts this key as a publisher.

@@ -31,7 +31,7 @@ use wattle_project::{MANIFEST, Project};
 use self::placement::{Step, Unplaced};
 use self::windows::SiteSwitch;
 use super::apply::{PlannedDrop, SignedApp, command_line, planned_drops, refused_migrations};
-use super::deploy::{self, Plan};
+use super::deploy::{self, Plan, SigningRules};
 use super::output::{print, print_json, rfc3339, shown};
 use super::sim::{MAX_SEEDS, Rehearsal, RehearsalOutcome, Rehearsed};
 use super::{NodeArgs, versions};
@@ -122,7 +122,8 @@ impl PlanVerb {
         } else {
             self.manifest.clone()
         };
-        let (app, needs_signing) = self.read(&path, false)?;
+        let (app, needs_signing) = self.read(&path)?;
+        let needs_signing = needs_signing || (self.key.is_some() && path.ends_with(MANIFEST));
         ensure!(
             !needs_signing || path.ends_with(MANIFEST),
             "{} names a file that is not signed, and is not a project that wattle deploy would \
@@ -135,9 +136,13 @@ impl PlanVerb {
         let declared = versions::declared(&history, &apps)?;
         let plan_of = |app: &SignedApp| Plan::new(declared.as_ref(), app.manifest(), &app.code());
         // `deploy` adds a signature to what is built here even if it has one, which makes it another file.
-        let deployed = self.read(&path, true).ok().map(|(app, _)| app);
-        let deployed = deployed.filter(|app| needs_signing || plan_of(app).changes.is_empty());
-        let app = deployed.unwrap_or(app);
+        let rules = SigningRules::fetch(&client).await?;
+        let deployed = self.signing_key().and_then(|key| rules.read(&path, &key, self.key.is_some()));
+        let app = match deployed {
+            deployed if needs_signing => deployed?,
+            Ok(deployed) if plan_of(&deployed).changes.is_empty() => deployed,
+            _ => app,
+        };
         let (manifest, plan) = (app.manifest(), plan_of(&app));
         let update = apps.apps.iter().filter(|info| info.name == manifest.app);
         let mut update = update.flat_map(|info| &info.update);
@@ -228,20 +233,15 @@ impl PlanVerb {
         })
     }
 
-    /// Reads an app, and signs its unsigned files in memory; with `as_deploy`, all that `wattle deploy` signs. Also returns
-    /// whether it has signed any.
-    fn read(&self, path: &Path, as_deploy: bool) -> Result<(SignedApp, bool)> {
+    /// Reads an app, and signs its unsigned files in memory. Also returns whether there were any.
+    fn read(&self, path: &Path) -> Result<(SignedApp, bool)> {
         let has_signed = Cell::new(false);
-        let app = SignedApp::read(path, |is_built_here, file| {
-            if self.key.is_some() {
-                has_signed.set(true);
-                return deploy::signed_again(is_built_here, file, &self.signing_key()?);
+        let app = SignedApp::read(path, |_, _, file| {
+            if !deploy::is_unsigned(&file)? {
+                return Ok(file);
             }
-            if (is_built_here && as_deploy) || deploy::is_unsigned(&file)? {
-                has_signed.set(true);
-                return deploy::signed(true, file, &self.signing_key()?);
-            }
-            Ok(file)
+            has_signed.set(true);
+            deploy::signed(&file, &self.signing_key()?)
         })?;
         Ok((app, has_signed.get()))
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use http::Method;
-use wattle_contracts::id::{Digest, LocalName};
+use wattle_contracts::id::{ComponentId, Digest, LocalName};
 use wattle_contracts::manifest::{
     MAX_TEXT_FILE, Manifest, ModelFolder, Process, as_toml, decode, is_url,
 };
@@ -68,10 +68,10 @@ impl SignedFile {
 
 impl SignedApp {
     /// Reads a manifest with its components, their adapters, and the programs, models and migrations of its providers. Each file
-    /// is passed to `signed`, along with whether it is built in this project.
+    /// is passed to `signed`, along with its component or provider, and whether it is built in this project.
     pub(crate) fn read(
         path: &Path,
-        signed: impl Fn(bool, Vec<u8>) -> Result<Vec<u8>>,
+        signed: impl Fn(&ComponentId, bool, Vec<u8>) -> Result<Vec<u8>>,
     ) -> Result<Self> {
         let file = path.display().to_string();
         let bytes = read_file(path, MAX_TEXT_FILE).with_context(|| format!("can't read {file}"))?;
@@ -81,10 +81,11 @@ impl SignedApp {
         let (mut files, mut all) = (AppFiles::default(), Vec::new());
         for (name, component) in &mut written.components {
             let (line, column) = component.position;
+            let part = ComponentId::new(written.app.clone(), name.clone());
             let mut read =
                 |path: &mut PathBuf, read: fn(&Path) -> Result<Vec<u8>>, is_built_here| {
                     let one =
-                        SignedFile::read(folder, path, &|path| signed(is_built_here, read(path)?));
+                        SignedFile::read(folder, path, &|path| signed(&part, is_built_here, read(path)?));
                     let one =
                         one.with_context(|| format!("{file}:{line}:{column}: component `{name}`"))?;
                     let digest = one.digest;
@@ -107,10 +108,11 @@ impl SignedApp {
         link_used(&mut written, &file, &files, &all)?;
         for (name, provider) in &mut written.providers {
             let (line, column) = provider.position;
+            let part = ComponentId::new(written.app.clone(), name.clone());
             if let Some(declared) = &mut provider.migrations {
                 let path = folder.join(&declared.path);
                 let read =
-                    super::migrations::read(&path, &provider.kind, |file| signed(true, file));
+                    super::migrations::read(&path, &provider.kind, |file| signed(&part, true, file));
                 let (bytes, migrations) =
                     read.with_context(|| format!("{file}:{line}:{column}: provider `{name}`"))?;
                 all.push(SignedFile { path, digest: migrations.digest, bytes: bytes.into() });
@@ -135,7 +137,7 @@ impl SignedApp {
                 }
                 (None, None) => continue,
             };
-            let read = read.and_then(|file| signed(false, file));
+            let read = read.and_then(|file| signed(&part, false, file));
             let bytes = match read {
                 Ok(bytes) => Bytes::from(bytes),
                 Err(error) => bail!("{file}:{line}:{column}: provider `{name}`: {error:#}"),
