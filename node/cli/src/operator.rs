@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
+use wattle_contracts::id::{AppName, Fingerprint, InviteKey, NodeId, OperatorKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
     Admin, CausalContext, Operator, OperatorsOnlyPolicy, RecordBody, RecordKey, SiteOperator,
@@ -317,10 +317,12 @@ pub(super) struct Stays {
     pub(super) retained: BTreeSet<Fingerprint>,
     /// The node's previous keys, newest first.
     pub(super) former: Vec<NodeId>,
+    /// The node's invitation, if that could still admit its thief.
+    pub(super) open_invitation: Option<InviteKey>,
 }
 
 /// Fetches the fingerprints of the records to retain.
 pub(super) async fn prints(client: &Client, of: &str) -> Result<Stays> {
-    let FingerprintsReply { prints, former } = client.get(&format!("/v1/prints/{of}")).await?;
-    Ok(Stays { retained: prints.read()?, former })
+    let FingerprintsReply { prints, former, open_invitation } = client.get(&format!("/v1/prints/{of}")).await?;
+    Ok(Stays { retained: prints.read()?, former, open_invitation })
 }

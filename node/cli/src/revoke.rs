@@ -15,7 +15,8 @@ use futures::TryStreamExt as _;
 use serde_json::json;
 use tokio::time::timeout;
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{InviteKey, NodeId};
+use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RecordBody, RecordKey, Revocation, Revoked};
 use wattle_node_api::{
     Client, ClientError, MemberStatus, NodesReply, OperatorsReply, STORES_OF_ALL, StoreInfo,
@@ -36,7 +37,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Permanently revoke the key of a node, invitation, publisher or operator. Its owner needs a new key to return.
 ///
-/// It shows what stops, and the stores and secrets that a node has.
+/// It shows what stops, and the stores and secrets that a node has. In a hardened mesh, a node's invitation is
+/// revoked with it.
 #[derive(Args)]
 pub(super) struct Revoke {
     /// A node's name, short id or id; invite:…, publisher:… or operator:…; or renewer/NODE, to revoke only its right
@@ -91,6 +93,8 @@ impl Revoke {
             lost = self.check_stores(&client, node, &holdings).await?;
             let listed = preview.add_node(&client, node, &node_keys(&subjects), &holdings).await;
             self.tolerate(listed, &mut preview)?;
+            let listed = preview.add_invitation_of(&client, node).await;
+            self.tolerate(listed.context("its invitation may still be valid"), &mut preview)?;
         }
 
         let Some(signer) = signer else {
@@ -114,6 +118,11 @@ impl Revoke {
             put(&client, &signer, RecordKey::Revocation(what), body).await?;
         }
         safeguards.sign_again(&client, &signer).await?;
+        if let Some(invitation) = preview.invitation {
+            revoke_invitation(&client, &signer, invitation).await.with_context(|| {
+                format!("the node is revoked, but not its invitation: wattle access revoke {invitation}")
+            })?;
+        }
 
         let stays = match (revoked, retained.len()) {
             (Revoked::Publisher(_), _) => String::new(),
@@ -307,6 +316,14 @@ impl Revoke {
             }
         })
     }
+}
+
+/// Revokes the invitation of a revoked node. The other members that are known to have joined with it stay.
+async fn revoke_invitation(client: &Client, signer: &SigningKey, key: InviteKey) -> Result<()> {
+    let retained = prints(client, &key.to_string()).await?.retained;
+    let reason = "a node that joined with it was revoked".into();
+    let body = RecordBody::Revocation(Revocation { reason, retained });
+    put(client, signer, RecordKey::Revocation(Revoked::Invitation(key)), body).await
 }
 
 /// The ids of the nodes among `subjects`.

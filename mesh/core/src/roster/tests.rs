@@ -15,6 +15,7 @@ use wattle_contracts::trust::{
 
 use super::closing::{ClosingFacts, ClosingMember, ClosingStep, DrainProgress};
 use super::*;
+use crate::rights::NotAMember;
 
 const AUTHORITY: u8 = 1;
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -282,6 +283,29 @@ fn hardening(member: u8, invitation: u8) -> Record {
     confirmed.labels = labels(&[("cell", "hq")]);
     let settings = Hardening { confirmed: vec![confirmed], ..Hardening::new([cell("hq")]) };
     sign(AUTHORITY, Hardening::key(), settings.to_body())
+}
+
+#[test]
+fn only_its_revocation_ends_the_invitation_of_a_stolen_machine_everywhere() {
+    let invitation = InviteKey::from_bytes(key(40).public());
+    let late = NOW.plus(2 * DAY);
+    let plain = rights(&[admission(2, 40, &[])]);
+    assert_eq!(plain.open_invitation_of(node(2), NOW), Some(invitation));
+    assert_eq!(plain.open_invitation_of(node(2), late), None);
+
+    let [stolen, thief] = [2, 3].map(|member| admission(member, 40, &[("cell", "north")]));
+    let RecordBody::Membership(joined) = thief.body.clone() else { panic!("no membership") };
+    let admits_thief =
+        |records: &[Record]| rights(records).belongs(node(3), &joined.first_certificate, NOW, 0);
+    let mut records = vec![stolen, hardening(9, 41), revocation(Revoked::Node(node(2)))];
+    assert_eq!(admits_thief(&records), Err(NotAMember::InvitationExposed));
+
+    // A node that has not heard of the theft records the thief.
+    records.push(thief);
+    assert_eq!(rights(&records).open_invitation_of(node(2), late), Some(invitation));
+    records.push(revocation(Revoked::Invitation(invitation)));
+    assert_eq!(admits_thief(&records), Err(NotAMember::InvitationRevoked));
+    assert_eq!(rights(&records).open_invitation_of(node(2), NOW), None);
 }
 
 #[test]

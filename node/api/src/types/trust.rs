@@ -1,7 +1,7 @@
 //! Signed records, certificates and operators.
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AuthorityKey, CellName, MeshId, NodeId};
+use wattle_contracts::id::{AuthorityKey, CellName, InviteKey, MeshId, NodeId};
 use wattle_contracts::record::{
     CausalContext, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues, Version,
 };
@@ -105,6 +105,9 @@ pub struct FingerprintsReply {
     pub prints: Base64Wire,
     /// The node's previous keys, newest first.
     pub former: Vec<NodeId>,
+    /// The node's invitation, if that could still admit its thief.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_invitation: Option<InviteKey>,
 }
 
 /// The keys that have rights in the mesh.

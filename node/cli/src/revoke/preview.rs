@@ -2,11 +2,13 @@
 
 use anyhow::Result;
 use serde::Serialize;
-use wattle_contracts::id::InviteKey;
-use wattle_node_api::{Client, Names};
+use wattle_contracts::id::{InviteKey, NodeId};
+use wattle_node_api::{Client, Names, SitesReply};
 
 use super::safeguards::signed_records;
+use crate::operator::prints;
 use crate::output::shown;
+use crate::questions::first_few;
 use crate::site::fetch_roster;
 
 /// The consequences of one revocation.
@@ -17,6 +19,8 @@ pub(super) struct Preview {
     /// The stores whose data is on the node's disk.
     pub(super) stores: Vec<String>,
     pub(super) secrets: Vec<ExposedSecret>,
+    /// The invitation that is revoked with the node.
+    pub(super) invitation: Option<InviteKey>,
     /// The safeguards that get a new signature.
     pub(super) signed_again: Vec<String>,
     pub(super) advice: Vec<String>,
@@ -76,11 +80,38 @@ impl Preview {
         invitation: InviteKey,
     ) -> Result<()> {
         let names = Names::known_to(client).await?;
-        let roster = fetch_roster(client).await?;
+        let invited = members_of(&fetch_roster(client).await?, invitation);
+        self.stops.extend(invited.into_iter().map(|id| format!("the node {}", names.short(id))));
+        Ok(())
+    }
 
-        let members = roster.sites.iter().flat_map(|site| &site.members);
-        let invited = members.filter(|member| member.binding.invitation == Some(invitation));
-        self.stops.extend(invited.map(|member| format!("the node {}", names.short(member.id))));
+    /// Adds the invitation with which the thief of `node` could join again.
+    pub(super) async fn add_invitation_of(&mut self, client: &Client, node: NodeId) -> Result<()> {
+        let Some(invitation) = prints(client, &node.to_string()).await?.open_invitation else {
+            return Ok(());
+        };
+        let roster = fetch_roster(client).await?;
+        if roster.hardening.is_some() {
+            self.invitation = Some(invitation);
+            self.advice.push(format!(
+                "its invitation {invitation} is revoked with it. A machine that has used it, and is not known here \
+                 yet, needs a new one, and keeps its data: wattle node leave, then wattle up -d --invite TOKEN"
+            ));
+        } else {
+            self.advice.push(format!(
+                "a thief who has its invitation can join again; to prevent that: wattle access revoke {invitation}"
+            ));
+        }
+
+        let names = Names::known_to(client).await?;
+        let others = members_of(&roster, invitation).into_iter().filter(|other| *other != node);
+        let others: Vec<String> = others.map(|other| names.short(other)).collect();
+        if !others.is_empty() {
+            self.advice.push(format!(
+                "these have joined with the same invitation, and stay; check that they are yours: {}",
+                first_few(others)
+            ));
+        }
         Ok(())
     }
 
@@ -105,4 +136,11 @@ impl Preview {
         text.extend(self.advice.iter().map(|line| format!("note: {}\n", shown(line))));
         text
     }
+}
+
+/// The members that have joined with `invitation`.
+fn members_of(roster: &SitesReply, invitation: InviteKey) -> Vec<NodeId> {
+    let members = roster.sites.iter().flat_map(|site| &site.members);
+    let invited = members.filter(|member| member.binding.invitation == Some(invitation));
+    invited.map(|member| member.id).collect()
 }

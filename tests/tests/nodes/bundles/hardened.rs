@@ -87,9 +87,8 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
         bundle(&office, "pack", &stick, &[&site[..], &files, &key].concat()).await.json();
     let first_for_ship = index(&stick, "hq", "ship");
     let ship = Machine::new(mesh.folder(), "ship");
-    setup(&mesh, &ship, &stick, &["--code", packed["new_site"]["code"].as_str().unwrap()])
-        .await
-        .ok();
+    let code = packed["new_site"]["code"].as_str().unwrap();
+    setup(&mesh, &ship, &stick, &["--code", code]).await.ok();
 
     // Both shops sell and read their secrets, and the office gets both sales.
     let at_shop = async |site: &str, words: &[&str]| {
@@ -161,9 +160,30 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
 
     let stolen = index(&stick, "ship", "hq").certificate;
     let id = stolen.node().to_string();
+    let sibling = Machine::new(mesh.folder(), "sibling");
+    setup(&mesh, &sibling, &stick, &["--code", code, "--no-answer"]).await.ok();
+    ship.wattle(&["node", "leave"]).await.ok();
     office.verb(["revoke", &id, "--abandon-stores", "--key", key[1]]).await.ok();
     refuses_a_new_id(&mesh, &office, stolen, &key_in(&ship.data(), "invitation.key").unwrap())
         .await;
+    returns_with_a_new_invitation(&mesh, &office, &sibling).await;
+}
+
+/// Checks the recovery of a `sibling` of the stolen till, which has joined before the office could hear of it.
+async fn returns_with_a_new_invitation(mesh: &TestMesh, office: &TestNode, sibling: &Machine) {
+    let stick = mesh.folder().join("of-sibling");
+    fs::create_dir(&stick).unwrap();
+    sibling.wattle(&["bundle", "pack", stick.to_str().unwrap()]).await.ok();
+    let id = index(&stick, "ship", "hq").signer().to_string();
+    assert!(bundle(office, "sync", &stick, &[]).await.refused().contains("joined was revoked"));
+
+    sibling.wattle(&["node", "leave"]).await.ok();
+    let invite = mesh.invite(["--labels", "cell=ship,role=till"]).await;
+    let again = mesh.node("sibling").data(sibling.data()).invited(&invite.token).start().await;
+    prints("packed", async || bundle(&again, "pack", &stick, &[]).await).await;
+    bundle(office, "sync", &stick, &[]).await.ok();
+    prints(&id, async || office.verb(["site", "show", "ship", "--json"]).await).await;
+    bundle(&again, "sync", &stick, &[]).await.ok();
 }
 
 /// Checks that the invitation of a `stolen` and revoked till admits no other key, although it has a use left.
@@ -190,5 +210,5 @@ async fn refuses_a_new_id(
         .sign(&key);
 
     let refusal = office.verb(["bundle", "sync", &stick]).await.refused();
-    assert!(refusal.contains("a machine that joined with it was revoked"), "{refusal}");
+    assert!(refusal.contains("the invitation with which the node joined was revoked"), "{refusal}");
 }

@@ -194,7 +194,9 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         return failure(StatusCode::CONFLICT, why);
     }
 
-    let (records, mut former) = (mesh.records(), Vec::new());
+    let records = mesh.records();
+    let mut former = Vec::new();
+    let mut open_invitation = None;
     let prints = match (of.as_str(), revoked) {
         (_, revoked) if lacks_addressed(&state, mesh, revoked.as_ref().ok()) => {
             let why = "this node lacks the values and secrets of other sites, which this change \
@@ -219,18 +221,25 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
             let successor = mesh.rights().successor(node);
             all.extend(successor.map(|node| Fingerprint::of_member(node.as_bytes())));
             former = mesh.rights().before(node).map(|(node, _)| node).collect();
+            open_invitation = mesh.rights().open_invitation_of(node, WallClock::default().now());
             all
         }
         (_, Ok(Revoked::Renewer(node))) => of_renewer(&records, node),
         (_, Ok(Revoked::Operator(key) | Revoked::Admin(key))) => {
             of_writer(&records, NodeId::from_bytes(*key.as_bytes()))
         }
-        (_, Ok(Revoked::Invitation(_))) => members(&records, &of),
+        (_, Ok(invitation @ Revoked::Invitation(_))) => {
+            match records.get(&RecordKey::Revocation(invitation)).map(|record| &record.body) {
+                // A repeat must not admit those that the first revocation has shut out.
+                Some(RecordBody::Revocation(earlier)) => earlier.retained.clone(),
+                _ => members(&records, &of),
+            }
+        }
         (_, Ok(Revoked::Publisher(_))) => BTreeSet::new(),
         (_, Err(error)) => return failure(StatusCode::BAD_REQUEST, error),
     };
     match Base64Wire::of(&prints) {
-        Ok(prints) => Json(FingerprintsReply { prints, former }).into_response(),
+        Ok(prints) => Json(FingerprintsReply { prints, former, open_invitation }).into_response(),
         Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, error),
     }
 }
