@@ -9,7 +9,7 @@ pub(crate) mod stores;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use futures::TryStreamExt as _;
 use serde_json::json;
@@ -31,6 +31,7 @@ use super::deploy::{confirm, is_interactive};
 use super::operator::{Signer, prints, put};
 use super::output::{notes, print_outcome, shown};
 use super::questions::Asker;
+use super::store::moment::Moment;
 
 /// Timeout for a node to list its stores before it is revoked.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,9 +50,12 @@ pub(super) struct Revoke {
     #[arg(long, default_value = "")]
     reason: String,
     /// Retain nothing that it signed, because the key was compromised earlier. An admin's hardening of the mesh and
-    /// bindings of labels are shown, and signed again.
+    /// bindings of labels are shown, and signed again. In a hardened mesh, so are its revocations.
     #[arg(long)]
     keep_nothing: bool,
+    /// Don't sign an admin's revocations and bindings from this time on again: '2026-12-28 14:00', or '2h ago'.
+    #[arg(long, value_name = "TIME", requires = "keep_nothing")]
+    stolen_at: Option<Moment>,
     /// Revoke only this key of a node, not its previous keys. Use this if a thief rotated the key of a node that
     /// should return.
     #[arg(long)]
@@ -64,7 +68,7 @@ pub(super) struct Revoke {
     #[arg(long)]
     dry_run: bool,
     /// Don't ask. In a hardened mesh, a script needs this to revoke a publisher that apps still need, or to
-    /// end an admin's revocations.
+    /// keep or end an admin's revocations.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -81,8 +85,9 @@ impl Revoke {
         let subjects = self.subjects(&client, revoked).await?;
         let safeguards = match subjects.first() {
             Some(Revoked::Admin(key)) if self.keep_nothing => {
-                Safeguards::of(&client, *key.as_bytes()).await?
+                Safeguards::of_admin(&client, *key, self.stolen_at).await?
             }
+            _ if self.stolen_at.is_some() => bail!("--stolen-at is for an admin's key, so nothing was revoked"),
             _ => Safeguards::default(),
         };
 
@@ -185,12 +190,7 @@ impl Revoke {
         revoked: Revoked,
         safeguards: &Safeguards,
     ) -> Result<Preview> {
-        let mut preview =
-            Preview { signed_again: safeguards.descriptions().to_vec(), ..Preview::default() };
-        if !preview.signed_again.is_empty() {
-            preview.confirmation = Confirmation::AtTerminal;
-            preview.advice.push(Safeguards::CORRECTION.into());
-        }
+        let mut preview = safeguards.preview();
         if let Revoked::Publisher(key) = revoked {
             let listed = preview.add_publisher(client, key).await;
             if self.yes {

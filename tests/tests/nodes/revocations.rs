@@ -117,7 +117,7 @@ async fn a_revocation_names_the_apps_stores_and_secrets_that_depend_on_the_key()
 }
 
 #[tokio::test]
-async fn the_hardening_and_the_bindings_outlive_the_keys_that_signed_them() {
+async fn the_hardening_the_bindings_and_the_revocations_outlive_the_keys_that_signed_them() {
     let mesh = TestMesh::new().await;
     let ([hq, north, mut south], ann) = chain(&mesh).await;
     let by_mesh_key = async |line: &str| {
@@ -134,12 +134,22 @@ async fn the_hardening_and_the_bindings_outlive_the_keys_that_signed_them() {
 
     let bob = Operator::new(&mesh, "bob").await;
     mesh.run(&hq, &format!("revoke {}", bob.public())).await.ok();
-    south.kill();
+    south.stop(PATIENCE).await;
     let revoke = format!("revoke {} --keep-nothing", ann.public());
+
+    // The thief revokes one shop, and moves the other.
+    mesh.run(&hq, &format!("revoke {}", north.id())).await.ok();
+    mesh.run(&hq, &format!("site move {} hq --yes", south.id())).await.ok();
     let unconfirmed = mesh.run(&hq, &format!("{revoke} --key {}", mesh.key().display())).await;
-    assert!(unconfirmed.refused().contains("is valid again"));
-    let revoked = by_mesh_key(&format!("{revoke} --yes")).await;
+    let listed = unconfirmed.refused();
+    assert!(listed.contains("moved from south") && listed.contains("--stolen-at"), "{listed}");
+    let of_thief = format!("the revocation of {}", north.id());
+    let theft = listed.lines().find_map(|line| line.strip_suffix(&of_thief)).unwrap().trim();
+
+    let revoked = by_mesh_key(&format!("{revoke} --stolen-at {theft} --yes")).await;
     assert!(revoked.contains(&format!("the revocation of {}", bob.public())), "{revoked}");
+    assert!(revoked.contains("is valid again"), "{revoked}");
+    shows(&mesh, &north, "operator ls", "revoked: admin/").await;
     let rotated = by_mesh_key("mesh rotate --out next.key").await;
     for output in [revoked, rotated] {
         assert!(output.contains("the hardening of the mesh: --central hq"), "{output}");
@@ -149,6 +159,8 @@ async fn the_hardening_and_the_bindings_outlive_the_keys_that_signed_them() {
     south.restart().await;
     for node in [&hq, &north, &south] {
         shows(&mesh, node, "operator ls", "the mesh's authority").await;
+        let keys = mesh.run(node, "operator ls").await.ok();
+        assert!(keys.contains(bob.public()) && !keys.contains(north.id()), "{keys}");
         eventually("the node has the safeguards", PATIENCE, async || {
             let now = safeguards(node).await;
             holds(now == before, now)

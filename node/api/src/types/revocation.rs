@@ -40,6 +40,8 @@ pub struct DependentApp {
 pub struct SignedRecords {
     /// The encoded records that harden the mesh, or bind members to labels.
     pub safeguards: Vec<Base64Wire>,
+    /// The encoded revocations, if the mesh is hardened.
+    pub revocations: Vec<Base64Wire>,
     /// The keys of the other records, as text.
     pub others: Vec<String>,
 }

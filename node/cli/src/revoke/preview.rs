@@ -56,9 +56,7 @@ impl Preview {
     ) -> Result<()> {
         let keys = signed_records(client, signer).await?.others;
         if keys.iter().any(|key| key.starts_with("revocation/")) {
-            let is_hardened = fetch_roster(client).await?.hardening.is_some();
-            self.confirmation =
-                if is_hardened { Confirmation::Always } else { Confirmation::AtTerminal };
+            self.confirmation = Confirmation::AtTerminal;
             self.advice.push("a key whose revocation ends is valid again: first repeat your own revocations with --key mesh.key".into());
         }
 

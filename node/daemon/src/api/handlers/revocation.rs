@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::{OperatorKey, PublisherKey};
-use wattle_contracts::record::{AppVersion, Hardening, MemberBinding};
+use wattle_contracts::record::{AppVersion, Hardening, MemberBinding, RecordKey};
 use wattle_node_api::{Base64Wire, SignedRecords};
 use wattle_node_base::state::NodeState;
 
@@ -47,11 +47,14 @@ pub(super) async fn signed_records(
     };
 
     let records = mesh.records();
+    let is_hardened = mesh.rights().is_hardened();
     let mut signed = SignedRecords::default();
     for record in records.iter().filter(|record| record.version.writer.as_bytes() == key.as_bytes())
     {
-        if Hardening::is_key(&record.key) || MemberBinding::is_key(&record.key) {
+        let is_revocation = is_hardened && matches!(record.key, RecordKey::Revocation(_));
+        if is_revocation || Hardening::is_key(&record.key) || MemberBinding::is_key(&record.key) {
             match Base64Wire::of(record) {
+                Ok(encoded) if is_revocation => signed.revocations.push(encoded),
                 Ok(encoded) => signed.safeguards.push(encoded),
                 Err(error) => return failure(StatusCode::INTERNAL_SERVER_ERROR, error),
             }
