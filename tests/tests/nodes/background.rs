@@ -225,8 +225,23 @@ async fn a_refused_node_gets_the_reason_and_can_join_with_another_invitation() {
         assert!(said.contains("a different mesh"), "{said}");
 
         // The failed attempts don't block a later start.
-        let said = c.up(&["--invite", token(&invite(&[]).await.ok())]).await.ok();
+        let spare = invite(&["--uses", "2"]).await.ok();
+        let said = c.up(&["--name", "till", "--invite", token(&spare)]).await.ok();
         assert!(said.contains("joined the mesh"), "{said}");
+
+        // A node that is revoked while it is away learns that when it starts.
+        eventually("the revocation names the open invitation", PATIENCE, async || {
+            let said = a.wattle(&["revoke", "till", "--dry-run"]).await;
+            holds(said.stdout.contains("wattle access revoke invite:"), said)
+        })
+        .await;
+        for machine in [&b, &c] {
+            machine.wattle(&["leave"]).await.ok();
+        }
+        a.wattle(&["revoke", "till"]).await.ok();
+        for _ in ["stopped", "running"] {
+            assert!(c.wattle(&["up", "-d"]).await.refused().contains("it was revoked"));
+        }
     };
     // It has the mesh's key, but does not create a mesh when told to join one.
     let alone = a.with_data("alone");

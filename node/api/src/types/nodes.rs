@@ -41,6 +41,9 @@ pub struct NodesReply {
     /// The error of the responding node's clock, if it is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_off: Option<String>,
+    /// Whether the responding node has the record of its own revocation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
     /// The peers that refuse to admit the responding node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_by: Vec<RefusalInfo>,
@@ -93,10 +96,10 @@ impl NodesReply {
         )
     }
 
-    /// Whether a member has refused the responding node as revoked.
+    /// Whether the records or a member say that the responding node was revoked.
     pub fn is_told_revoked(&self) -> bool {
         let mut refusals = self.refused_by.iter();
-        refusals.any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason))
+        self.revoked || refusals.any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason))
     }
 
     /// The timeout of one exchange with the most distant of the live nodes, which is `base` on a local network.

@@ -95,7 +95,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
                 eprintln!("wattle: {warning}");
             }
             let nodes = match &admission.invited_to {
-                None => nodes,
+                None => joining::rejoin(&client, nodes).await?,
                 Some(invited_to) => match joining::join(&client, nodes, invited_to).await? {
                     Joining::GoesOn(nodes) => *nodes,
                     Joining::Interrupted => {
@@ -114,6 +114,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             (nodes, admission)
         }
     };
+    joining::check_not_revoked(&nodes)?;
     if let Some((authority, path)) = &admission.authority
         && *path == user_keys.mesh_key_path()
         && !admission.is_guest

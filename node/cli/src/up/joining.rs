@@ -1,4 +1,4 @@
-//! Waits for an invited node to be admitted or refused, or to time out.
+//! Waits for a node to be admitted or refused, or to time out.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,10 +10,11 @@ use wattle_contracts::trust::Token;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::line;
 use wattle_mesh_net::JoinTarget;
-use wattle_node_api::{Client, NodesReply, RefusalInfo};
+use wattle_node_api::{Client, MemberStatus, NodesReply, REJOIN_AFTER_REVOCATION, RefusalInfo};
 use wattle_node_daemon::process::DEFAULT_PORT;
 
 use super::background::POLL_INTERVAL;
+use crate::output::shown;
 
 /// Timeout for an invited node to reach another one, after which the operator is told.
 const MEETING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,6 +24,9 @@ const EXCHANGES: u32 = 3;
 
 /// The time for other nodes to admit a node that one has refused. Their records may differ.
 const SECOND_OPINION_TIME: Duration = Duration::from_secs(2);
+
+/// Timeout for a restarted member to reach another one. It is short, since a site must start while its line is down.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The outcome of joining.
 #[derive(Debug)]
@@ -66,6 +70,49 @@ pub(super) async fn join(
         }
         nodes = client.get("/v1/nodes").await?;
     }
+}
+
+/// Waits briefly until a restarted member has met another one. If it was revoked while it was away, only they can tell.
+pub(super) async fn rejoin(client: &Client, mut nodes: NodesReply) -> Result<NodesReply> {
+    let deadline = Instant::now() + RETURN_TIMEOUT;
+    while !nodes.revoked && awaits_members(&nodes) {
+        if Instant::now() >= deadline {
+            eprintln!("wattle: no other node has admitted this one yet; see: wattle node ls");
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+        nodes = client.get("/v1/nodes").await?;
+    }
+    Ok(nodes)
+}
+
+/// Whether the node is connected to no member, although it knows one that may respond.
+fn awaits_members(nodes: &NodesReply) -> bool {
+    let mut others = nodes.nodes.iter().filter(|node| !node.is_self);
+    !nodes.nodes.iter().any(|node| node.connected)
+        && others.any(|node| node.status != MemberStatus::Offline)
+}
+
+/// Fails if the node or its invitation was revoked. It keeps running, since a refusal is only the word of one member.
+pub(super) fn check_not_revoked(nodes: &NodesReply) -> Result<()> {
+    let is_alone = !nodes.nodes.iter().any(|node| node.connected);
+    if nodes.revoked || (is_alone && nodes.is_told_revoked()) {
+        bail!(
+            "this node runs, but it was revoked, so no other node receives its writes. To use this machine \
+             again, {REJOIN_AFTER_REVOCATION}"
+        );
+    }
+
+    let mut refusals = nodes.refused_by.iter().filter(|one| is_alone && !one.other_mesh);
+    if let Some(refusal) = refusals.find(|one| Reason::Invitation.matches(&one.reason)) {
+        bail!(
+            "this node runs, but the node {} does not admit this one: {}. To join with a new invitation, and keep \
+             the data: wattle node leave, then wattle up -d --invite TOKEN",
+            refusal.node.short(),
+            shown(&refusal.reason)
+        );
+    }
+    Ok(())
 }
 
 /// The reason why a mesh refuses the node. Nodes of other meshes count if they are at all of the invitation's

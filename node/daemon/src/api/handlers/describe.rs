@@ -56,6 +56,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         ending_renewers: mesh.rights().ending_renewers(now).map(|(id, at)| (id, at.0)).collect(),
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
+        revoked: state.is_gone(state.id()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
         handshake_rtt_millis: mesh
             .handshake_round_trip()
@@ -98,6 +99,7 @@ impl MeshSnapshot<'_> {
             renewers: Vec::new(),
             ending_renewers: BTreeMap::new(),
             clock_off: None,
+            revoked: false,
             refused_by: Vec::new(),
             handshake_rtt_millis: None,
             failed_dials: Vec::new(),
