@@ -19,6 +19,7 @@ use wattle_contracts::trust::UnixMillis;
 pub use self::quorum::Quorum;
 pub use self::store_status::{ReplicaTrouble, StoreStatus, VoterCondition};
 use crate::membership::NodeStatus;
+use crate::rights::BoundLabels;
 use crate::routing::carries;
 use crate::statement::{Backlog, Runs};
 
@@ -200,6 +201,8 @@ pub struct Deployment<'a> {
     parts: BTreeMap<AppName, BTreeMap<ComponentId, DeployedPart<'a>>>,
     /// The targets of each component's imports.
     imports: BTreeMap<&'a ComponentId, BTreeMap<&'a ContractId, Vec<&'a ComponentId>>>,
+    /// The revoked members of the open sites that have no member left.
+    revoked: &'a [BoundLabels],
 }
 
 impl<'a> Deployment<'a> {
@@ -246,7 +249,26 @@ impl<'a> Deployment<'a> {
             imports.entry(from).or_default().entry(contract).or_default().push(to);
         }
         let nodes = nodes.iter().map(|node| (node.id, node)).collect();
-        Self { apps, nodes, sites, parts, imports }
+        Self { apps, nodes, sites, parts, imports, revoked: &[] }
+    }
+
+    /// Adds the `revoked` members of the open sites that have no member left.
+    #[must_use]
+    pub fn with_vacated_sites(self, revoked: &'a [BoundLabels]) -> Self {
+        Self { revoked, ..self }
+    }
+
+    /// The sites that had an instance of a part of `app` until their last node was revoked.
+    pub fn vacated_sites(&self, app: &AppName) -> BTreeSet<SiteRef<'a>> {
+        let had_part = |member: &&BoundLabels| {
+            self.parts_of(app).any(|(_, part)| {
+                part.spec.per() == Some(CellName::LABEL) && member.may_match(part.spec.on())
+            })
+        };
+        let members = self.revoked.iter().filter(had_part);
+        let names = members.filter_map(|member| member.labels().get(CellName::LABEL));
+        let sites = names.map(|name| SiteRef { label: CellName::LABEL, name });
+        sites.filter(|site| self.nodes_at(*site).is_empty()).collect()
     }
 
     /// The declared apps.

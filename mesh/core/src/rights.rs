@@ -28,6 +28,7 @@ mod reports;
 mod role;
 mod sites;
 mod subjects;
+mod vacated_sites;
 
 use authority::RotatedKey;
 pub use bound_labels::{BoundLabels, RESERVED_LABEL_PREFIX};

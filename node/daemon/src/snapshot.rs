@@ -16,6 +16,7 @@ use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::deployment::{Deployment, ObservedNode, SiteRef, StoreLocations};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::health::HealthFinding;
+use wattle_mesh_core::rights::BoundLabels;
 use wattle_mesh_core::rollout::{Outcome, site_label};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeView, View, WallClock};
@@ -42,6 +43,8 @@ pub struct MeshSnapshot<'a> {
     pub apps: &'a [App],
     /// The location of each store's data.
     pub homes: &'a StoreLocations<'a>,
+    /// The revoked members of the open sites that have no member left.
+    pub revoked: &'a [BoundLabels],
     /// The versions of an app, if they are counted.
     pub versions: &'a dyn Fn(&AppName) -> Option<VersionHistory>,
     /// The state of an app's update at a site, unless there is nothing to say.
@@ -62,7 +65,7 @@ impl MeshSnapshot<'_> {
         let nodes: Vec<ObservedNode<'_>> = nodes.map(|node| observed(self.view, node)).collect();
         let links =
             self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
-        read(&Deployment::new(self.apps, links, &nodes, self.homes))
+        read(&Deployment::new(self.apps, links, &nodes, self.homes).with_vacated_sites(self.revoked))
     }
 
     /// The names of the nodes.
@@ -114,7 +117,9 @@ impl SnapshotSources {
             served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
         let mut forks = providers.replicas().recorded_forks();
         forks.retain(|(instance, _)| !desired.closed_sites().owns(instance));
+        let revoked = mesh.map(|mesh| mesh.rights().last_members_of_vacated_sites());
         read(&MeshSnapshot {
+            revoked: revoked.as_deref().unwrap_or_default(),
             exchanges: &exchanges,
             forks: &forks,
             me: state.id(),

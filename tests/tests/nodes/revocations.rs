@@ -114,6 +114,17 @@ async fn a_revocation_names_the_apps_stores_and_secrets_that_depend_on_the_key()
     wattle(&format!("publisher add {} --name last", last.public())).await.ok();
     wattle("deploy --key last.key").await.ok();
     shows(&mesh, &hq, "app call chain/till guests --cell south", "ok(").await;
+
+    // A shop without its only till is missed until it is closed.
+    wattle(&format!("revoke {} --abandon-stores", south.id())).await.ok();
+    shows(&mesh, &hq, "status chain", "waiting for machines at south").await;
+    shows(&mesh, &hq, "status chain --cell south", "its machines were revoked").await;
+    wattle("site close south --yes").await.ok();
+    eventually("the closed shop has no row", PATIENCE, async || {
+        let status = wattle("status chain").await.ok();
+        holds(!status.contains("its machines were revoked"), status)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -58,6 +58,8 @@ pub(super) fn assess<'a>(
     let backlog = assessor.add_backlogs(app);
     if observer.is_leaf {
         assessor.add_horizon(observer);
+    } else {
+        assessor.add_vacated_sites();
     }
     assessor.add_idle_sites(observer);
     let instances = deployment.parts_of(&app.name).flat_map(|(_, part)| part.instances.values());
@@ -411,6 +413,16 @@ impl<'d, 'a> Assessor<'d, 'a> {
         }
         self.findings.extend(parked(elsewhere, " at other sites"));
         total
+    }
+
+    /// Lists the sites whose machines were all revoked, until they get new ones or are closed.
+    fn add_vacated_sites(&mut self) {
+        let text = "its machines were revoked: replace them (see: wattle help lost-site), or close the site";
+        for site in self.deployment.vacated_sites(&self.app.name) {
+            let health = self.site(Some(site));
+            health.state = ServiceState::Waiting;
+            health.findings.insert(HealthFinding::new(Waiting, text));
+        }
     }
 
     /// Names the labels that a shop lacks, if it is listed only for the parts that run on every node.

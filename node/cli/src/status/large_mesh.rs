@@ -132,6 +132,7 @@ fn with_chain(shops: usize, read: impl FnOnce(&MeshSnapshot<'_>)) {
         me: node_id("hq", 1),
         view: &view,
         forks: &[],
+        revoked: &[],
         desired: &DesiredState::new([&record]),
         apps: &[chain()],
         homes: &chain()

@@ -65,7 +65,7 @@ fn row(site: &SiteHealthInfo, now: u64) -> [String; 7] {
     let contact = match site.last_contact {
         Some(at) if is_silent => ago(at, now),
         _ if is_silent => "?".into(),
-        _ if site.name.is_none() => "-".into(),
+        _ if site.name.is_none() || site.nodes.is_empty() => "-".into(),
         _ => "now".into(),
     };
     [
