@@ -22,9 +22,7 @@ pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
 pub(super) use self::receivers::lost_receivers;
 pub(super) use self::signing::{SigningRules, is_unsigned, signed};
 pub(super) use self::urls::Url;
-use super::apply::{
-    Declare, PlannedDrop, State, command_line, planned_drops, refused_migrations,
-};
+use super::apply::{Declare, PlannedDrop, State, command_line, planned_drops, refused_migrations};
 use super::output::{notes, print, print_json};
 use super::plan::without_code;
 use super::{NodeArgs, build, versions};
@@ -86,7 +84,8 @@ impl Deploy {
             }
         }
         let rules = SigningRules::fetch(&client).await?;
-        let app = rules.read(&project.manifest, &key, self.key.is_some())?.declared_by(self.command());
+        let app =
+            rules.read(&project.manifest, &key, self.key.is_some())?.declared_by(self.command());
         let name = app.manifest().app.clone();
         let declared = versions::in_force(&client, &name).await?;
         let plan = Plan::new(declared.as_ref(), app.manifest(), &app.code());

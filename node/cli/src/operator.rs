@@ -323,6 +323,7 @@ pub(super) struct Stays {
 
 /// Fetches the fingerprints of the records to retain.
 pub(super) async fn prints(client: &Client, of: &str) -> Result<Stays> {
-    let FingerprintsReply { prints, former, open_invitation } = client.get(&format!("/v1/prints/{of}")).await?;
+    let FingerprintsReply { prints, former, open_invitation } =
+        client.get(&format!("/v1/prints/{of}")).await?;
     Ok(Stays { retained: prints.read()?, former, open_invitation })
 }

@@ -137,7 +137,8 @@ impl PlanVerb {
         let plan_of = |app: &SignedApp| Plan::new(declared.as_ref(), app.manifest(), &app.code());
         // `deploy` adds a signature to what is built here even if it has one, which makes it another file.
         let rules = SigningRules::fetch(&client).await?;
-        let deployed = self.signing_key().and_then(|key| rules.read(&path, &key, self.key.is_some()));
+        let deployed =
+            self.signing_key().and_then(|key| rules.read(&path, &key, self.key.is_some()));
         let app = match deployed {
             deployed if needs_signing => deployed?,
             Ok(deployed) if plan_of(&deployed).changes.is_empty() => deployed,

@@ -1,6 +1,7 @@
 //! `wattle access revoke`.
 
 mod exposure;
+mod names;
 mod preview;
 mod publisher;
 pub(crate) mod replacement;
@@ -87,7 +88,9 @@ impl Revoke {
             Some(Revoked::Admin(key)) if self.keep_nothing => {
                 Safeguards::of_admin(&client, *key, self.stolen_at).await?
             }
-            _ if self.stolen_at.is_some() => bail!("--stolen-at is for an admin's key, so nothing was revoked"),
+            _ if self.stolen_at.is_some() => {
+                bail!("--stolen-at is for an admin's key, so nothing was revoked")
+            }
             _ => Safeguards::default(),
         };
 
@@ -125,7 +128,9 @@ impl Revoke {
         safeguards.sign_again(&client, &signer).await?;
         if let Some(invitation) = preview.invitation {
             revoke_invitation(&client, &signer, invitation).await.with_context(|| {
-                format!("the node is revoked, but not its invitation: wattle access revoke {invitation}")
+                format!(
+                    "the node is revoked, but not its invitation: wattle access revoke {invitation}"
+                )
             })?;
         }
 
@@ -260,6 +265,14 @@ impl Revoke {
             Err(_) => {}
         }
         let nodes: NodesReply = client.get("/v1/nodes").await?;
+        if !nodes.nodes.iter().any(|node| replacement::is_named(node, text)) {
+            let advice = names::advice(client, &nodes, text).await?;
+            bail!(
+                "`{}` is not a key, nor the name or short id of a known node, so nothing was revoked\n{advice}",
+                shown(text)
+            );
+        }
+
         let node = replacement::find(&nodes, text)?.id;
         let revoked = if renewer.is_some() { Revoked::Renewer } else { Revoked::Node };
         Ok((revoked(node), format!(" ({})", shown(&nodes.names().short(node)))))

@@ -65,7 +65,9 @@ impl MeshSnapshot<'_> {
         let nodes: Vec<ObservedNode<'_>> = nodes.map(|node| observed(self.view, node)).collect();
         let links =
             self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
-        read(&Deployment::new(self.apps, links, &nodes, self.homes).with_vacated_sites(self.revoked))
+        read(
+            &Deployment::new(self.apps, links, &nodes, self.homes).with_vacated_sites(self.revoked),
+        )
     }
 
     /// The names of the nodes.

@@ -115,11 +115,26 @@ async fn a_revocation_names_the_apps_stores_and_secrets_that_depend_on_the_key()
     wattle("deploy --key last.key").await.ok();
     shows(&mesh, &hq, "app call chain/till guests --cell south", "ok(").await;
 
+    let viewer = Operator::added(&mesh, (&hq, mesh.key()), "vic", &["--role", "viewer"]).await;
+    let logs =
+        wattle(&format!("logs chain --cell south --operator-key {}", viewer.file().display()))
+            .await;
+    assert!(logs.stderr.contains("`logs` of `chain`"), "{logs:?}");
+    for (name, advice) in [
+        ("vic", format!("wattle access revoke {}", viewer.public())),
+        ("last", format!("wattle access revoke {}", last.public())),
+        ("next", format!("{} is revoked already", next.public())),
+        ("nobody", "wattle node ls".to_owned()),
+    ] {
+        let refusal = wattle(&format!("revoke {name}")).await.refused();
+        assert!(refusal.contains(&advice), "{refusal}");
+    }
+
     // A shop without its only till is missed until it is closed.
     wattle(&format!("revoke {} --abandon-stores", south.id())).await.ok();
     shows(&mesh, &hq, "status chain", "waiting for machines at south").await;
     shows(&mesh, &hq, "status chain --cell south", "its machines were revoked").await;
-    wattle("site close south --yes").await.ok();
+    wattle("site close south --yes --abandon-stores").await.ok();
     eventually("the closed shop has no row", PATIENCE, async || {
         let status = wattle("status chain").await.ok();
         holds(!status.contains("its machines were revoked"), status)

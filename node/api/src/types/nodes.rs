@@ -99,7 +99,8 @@ impl NodesReply {
     /// Whether the records or a member say that the responding node was revoked.
     pub fn is_told_revoked(&self) -> bool {
         let mut refusals = self.refused_by.iter();
-        self.revoked || refusals.any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason))
+        self.revoked
+            || refusals.any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason))
     }
 
     /// The timeout of one exchange with the most distant of the live nodes, which is `base` on a local network.

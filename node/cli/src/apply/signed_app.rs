@@ -84,8 +84,9 @@ impl SignedApp {
             let part = ComponentId::new(written.app.clone(), name.clone());
             let mut read =
                 |path: &mut PathBuf, read: fn(&Path) -> Result<Vec<u8>>, is_built_here| {
-                    let one =
-                        SignedFile::read(folder, path, &|path| signed(&part, is_built_here, read(path)?));
+                    let one = SignedFile::read(folder, path, &|path| {
+                        signed(&part, is_built_here, read(path)?)
+                    });
                     let one =
                         one.with_context(|| format!("{file}:{line}:{column}: component `{name}`"))?;
                     let digest = one.digest;
@@ -111,8 +112,9 @@ impl SignedApp {
             let part = ComponentId::new(written.app.clone(), name.clone());
             if let Some(declared) = &mut provider.migrations {
                 let path = folder.join(&declared.path);
-                let read =
-                    super::migrations::read(&path, &provider.kind, |file| signed(&part, true, file));
+                let read = super::migrations::read(&path, &provider.kind, |file| {
+                    signed(&part, true, file)
+                });
                 let (bytes, migrations) =
                     read.with_context(|| format!("{file}:{line}:{column}: provider `{name}`"))?;
                 all.push(SignedFile { path, digest: migrations.digest, bytes: bytes.into() });

@@ -47,7 +47,12 @@ impl SigningRules {
     }
 
     /// Reads and signs an app. `signs_all` includes the files that were built and signed elsewhere.
-    pub(crate) fn read(&self, manifest: &Path, key: &SigningKey, signs_all: bool) -> Result<SignedApp> {
+    pub(crate) fn read(
+        &self,
+        manifest: &Path,
+        key: &SigningKey,
+        signs_all: bool,
+    ) -> Result<SignedApp> {
         SignedApp::read(manifest, |part, is_built_here, file| {
             if !signs_all && !is_built_here && !is_unsigned(&file)? {
                 return Ok(file);
@@ -176,7 +181,8 @@ mod tests {
             (pinning(&file), pinning(&last), &last, None),
             (any(), rule("bank", None), &file, Some(NotSignedAgain::Untrusted(vendor))),
         ] {
-            let all = [(vendor, &of_vendor, Version::LEAST), (deployer, &of_deployer, Version::LEAST)];
+            let all =
+                [(vendor, &of_vendor, Version::LEAST), (deployer, &of_deployer, Version::LEAST)];
             let rules = SigningRules { publishers: Publishers::new(all), own: Vec::new() };
             let outcome = rules.sign(&"shop/till".parse().unwrap(), false, file.clone(), &keys[1]);
             assert_eq!(outcome.unwrap(), (expected.clone(), why));

@@ -118,8 +118,7 @@ impl Session {
         let begun = Instant::now();
         // Downloads may take long, and Ctrl-C must work meanwhile.
         let (path, key) = (project.manifest.clone(), self.key.clone());
-        let read =
-            move || SignedApp::read(&path, |_, _, file| crate::deploy::signed(&file, &key));
+        let read = move || SignedApp::read(&path, |_, _, file| crate::deploy::signed(&file, &key));
         let app = build::on_thread(read).await??;
         let elsewhere = app.manifest().components.values().filter(|one| one.source.is_none());
         let files = app

@@ -25,7 +25,10 @@ pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo
         ),
         [node] => Ok(node),
         several => {
-            let ids: Vec<String> = several.iter().map(|node| node.id.short()).collect();
+            let ids: Vec<String> = several
+                .iter()
+                .map(|node| format!("{} (at {})", node.id.short(), nodes.site_title(&node.cell)))
+                .collect();
             bail!("several nodes are called `{}`: name one of {}", shown(text), ids.join(", "))
         }
     }

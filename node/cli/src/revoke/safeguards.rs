@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, ensure};
 use wattle_contracts::id::{Fingerprint, OperatorKey};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hardening, Hlc, MemberBinding, Record, RecordBody, RecordKey, Revoked};
+use wattle_contracts::record::{
+    Hardening, Hlc, MemberBinding, Record, RecordBody, RecordKey, Revoked,
+};
 use wattle_node_api::{Base64Wire, Client, ClientError, Names, SignedRecords};
 
 use super::preview::{Confirmation, Preview};

@@ -21,6 +21,7 @@ use wattle_mesh_core::links::{Import, ImportTarget};
 use wattle_mesh_core::routing::replay_cache::ReplayCache;
 use wattle_mesh_net::WallClock;
 use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::rpc::Protocol;
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
@@ -156,6 +157,18 @@ impl CallAuthorizer {
     }
 
     fn denied_route(&self, end: End, route: &CallRoute, denial: &Denial) -> CallError {
+        // A question about a whole app has a placeholder as its component.
+        let app = &route.target.app;
+        if Protocol::of(route) == Some(Protocol::Questions)
+            && route.target.name.as_str() == app.as_str()
+        {
+            let message = format!(
+                "{} may not ask for `{:.80}` of `{app}`: {denial}",
+                route.source, route.function
+            );
+            return self.refuse(end, &route.source, app, denial.rule, message);
+        }
+
         let what = (route.function.as_str(), &route.contract, &route.target);
         self.denied(end, &route.source, what, denial)
     }
