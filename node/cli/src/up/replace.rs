@@ -14,6 +14,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RecordKey, Revoked};
 use wattle_contracts::trust::{AuthoritySigner as _, Token};
 use wattle_mesh_core::names::is_name;
+use wattle_mesh_core::rights::RESERVED_LABEL_PREFIX;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{Client, NodeInfo, NodesReply};
 use wattle_node_daemon::process;
@@ -27,9 +28,10 @@ use super::joining::{self, Joining};
 use super::options::Options;
 use crate::invite::read_token;
 use crate::operator::publish;
-use crate::output::shown;
+use crate::output::{self, shown};
 use crate::revoke::replacement::{check_dead, find, is_named, revocations};
 use crate::settings::{self, FILE};
+use crate::site::fetch_roster;
 use crate::user_keys::UserKeys;
 
 /// The file in the data folder that names the node which this one has replaced, with its [`Identity`].
@@ -139,6 +141,20 @@ fn admin_key(token: &Token, old: &str) -> Result<SigningKey> {
     data_dir::read_key(&path)
 }
 
+/// Fails unless an invitation with the labels `bound` sets all `labels` of the node `old`. A hardened mesh ignores others.
+fn check_binds(bound: &Labels, labels: &Labels, old: &str) -> Result<()> {
+    let mut missing = labels.clone();
+    missing.retain(|key, _| !key.starts_with(RESERVED_LABEL_PREFIX) && !bound.contains_key(key));
+    ensure!(
+        missing.is_empty(),
+        "nothing was replaced: in a hardened mesh, a node has only the labels of its invitation, and this one lacks {}. \
+         Repeat this command with an invitation from: wattle invite --replaces {}",
+        shown(&output::labels(&missing)),
+        shown(old)
+    );
+    Ok(())
+}
+
 struct Replacement<'a> {
     data: &'a Path,
     /// The old node, as the operator has named it.
@@ -167,6 +183,10 @@ impl Replacement<'_> {
         let (id, identity) = self.wait_until_dead(&client).await.map_err(|error| {
             anyhow!("{error:#}. This machine has joined the mesh, and its node is stopped: repeat this command to go on")
         })?;
+        if fetch_roster(&client).await?.hardening.is_some() {
+            check_binds(&self.token.invitation.body.labels, &identity.1, self.old)?;
+        }
+
         let records = match &self.signer {
             Some(signer) => revocations(&client, signer, id).await?,
             None => self.token.revocations.clone(),
@@ -239,5 +259,21 @@ impl Replacement<'_> {
             node.cell
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_needs_an_invitation_with_each_label_of_the_old_node() {
+        let labels = |keys: &[&str]| -> Labels {
+            keys.iter().map(|key| ((*key).to_owned(), "x".to_owned())).collect()
+        };
+        let old = labels(&["cell", "role", "wattle.name"]);
+        check_binds(&labels(&["cell", "role"]), &old, "till").unwrap();
+        let refusal = check_binds(&labels(&["cell"]), &old, "till").unwrap_err().to_string();
+        assert!(refusal.contains("lacks role=x."), "{refusal}");
     }
 }
