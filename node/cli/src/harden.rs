@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde_json::json;
-use wattle_contracts::id::CellName;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hardening, MemberBinding};
+use wattle_contracts::record::{Hardening, MemberBinding, StoreInstance};
 use wattle_mesh_core::roster::{SharedKind, SharedPart};
 use wattle_node_api::{Client, HardeningFacts, MemberInfo, SitesReply};
 
@@ -61,6 +61,7 @@ impl Harden {
         let is_changed = plan.roster.hardening.as_ref() != Some(&plan.settings);
         if is_changed {
             plan.check()?;
+            plan.check_homes(&client).await?;
             let signer = self.signer.read(&self.node)?;
             self.consent.ask(&plan.consequences())?;
             plan.sign(&client, &signer).await?;
@@ -89,6 +90,7 @@ pub(super) async fn harden_new(client: &Client, signer: &SigningKey) -> Result<(
          change: wattle mesh harden"
     );
     plan.check()?;
+    plan.check_homes(client).await?;
     eprint!("{}", plan.exposure());
     plan.sign(client, signer).await
 }
@@ -153,6 +155,21 @@ impl HardeningPlan {
             );
         }
         Ok(())
+    }
+
+    /// Refuses settings under which the mesh would ignore the home of a store.
+    async fn check_homes(&self, client: &Client) -> Result<()> {
+        let stranded: Vec<(StoreInstance, NodeId)> =
+            client.post("/v1/sites/hardening/check", &self.settings).await?;
+        let Some((instance, home)) = stranded.first() else { return Ok(()) };
+        bail!(
+            "nothing was changed: {} would start empty, because node {} has its data, but no \
+             longer its labels. Restore that node's labels. To give the data up, choose another \
+             home (wattle store assign {} --to NODE), or revoke the node",
+            shown(&instance.to_string()),
+            home.short(),
+            instance.store
+        )
     }
 
     fn consequences(&self) -> String {

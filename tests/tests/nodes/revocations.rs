@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use wattle_tests::command::failing_up;
 use wattle_tests::node::meet;
 use wattle_tests::operator::Operator;
 use wattle_tests::publisher::Publisher;
@@ -98,6 +99,13 @@ async fn a_revocation_names_the_apps_stores_and_secrets_that_depend_on_the_key()
     shows(&mesh, &hq, &revoke, "can't go back to version 1").await;
     shows(&mesh, &south, "operator ls", "revoked: publisher").await;
     south.stop(PATIENCE).await;
+
+    // A shop's only till does not take its store to another site.
+    let invite = mesh.invite(["--labels", "cell=north,role=till"]).await;
+    let flags = ["--data", south.data().to_str().unwrap(), "--invite", &invite.token];
+    let refusal = failing_up(flags).await.refused();
+    assert!(refusal.contains("`chain/shop` of cell=south would start empty"), "{refusal}");
+
     south.restart().await;
     shows(&mesh, &hq, "app call chain/till guests --cell south", "ok(").await;
     assert!(south.audit("component-forbidden").await.is_empty());

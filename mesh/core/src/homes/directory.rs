@@ -1,5 +1,7 @@
 //! The claims of all known nodes, and the homes that follow from them.
 
+mod stranded;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,7 +35,7 @@ pub struct HomeDirectory {
 }
 
 /// Collects the records from which a [`HomeDirectory`] is built.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct HomeDirectoryBuilder<'a> {
     claims: Vec<(Version, &'a Arc<HomeClaims>)>,
     certificates: BTreeMap<NodeId, &'a NodeCertificate>,
@@ -54,6 +56,13 @@ struct Claimant<'a> {
 }
 
 impl<'a> HomeDirectoryBuilder<'a> {
+    /// Reads records of any kind.
+    pub fn of(records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let mut builder = Self::default();
+        records.into_iter().for_each(|record| builder.add(record));
+        builder
+    }
+
     /// Reads a record of any kind.
     pub fn add(&mut self, record: &'a Record) {
         match (&record.key, &record.body) {
@@ -152,9 +161,7 @@ impl<'a> HomeDirectoryBuilder<'a> {
 impl HomeDirectory {
     /// Reads the directory from all records.
     pub fn read<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
-        let mut builder = HomeDirectoryBuilder::default();
-        records.into_iter().for_each(|record| builder.add(record));
-        builder.build(None)
+        HomeDirectoryBuilder::of(records).build(None)
     }
 
     /// Whether it knows no node.

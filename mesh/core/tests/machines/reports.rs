@@ -11,7 +11,7 @@ use wattle_contracts::record::*;
 use wattle_contracts::trust::{KeyRotationChain, NodeCertificate, UnixMillis};
 use wattle_mesh_core::bundles::{Lacking, Route, record_tags};
 use wattle_mesh_core::clock::OtherClocks;
-use wattle_mesh_core::homes::{HomeDirectory, HomeState, HomeWait};
+use wattle_mesh_core::homes::{HomeDirectory, HomeDirectoryBuilder, HomeState, HomeWait};
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::ClosedSites;
 use wattle_mesh_core::time::Time;
@@ -142,6 +142,28 @@ fn a_home_outside_its_site_counts_only_while_that_site_follows_it() {
     assert_eq!(state(&[claim, (SOUTH, HomeRole::Home)]), HomeState::Home(id(SOUTH)));
     let followed = state(&[claim, (SOUTH, HomeRole::Follower(id(LIAR)))]);
     assert_eq!(followed, HomeState::Waiting(HomeWait::Relabelled(id(LIAR))));
+}
+
+#[test]
+fn hardening_strands_a_store_whose_only_node_has_left_for_a_site_that_is_not_central() {
+    let store =
+        StoreInstance::of("chain/shop".parse().unwrap(), Some("cell"), &labels(SOUTH)).unwrap();
+    let stranded = |roles: &[(usize, HomeRole)]| {
+        let mut records = chain();
+        let settings = Hardening::of(&records.pop().unwrap()).unwrap();
+        for (node, role) in roles {
+            let roles = [(store.clone(), *role)].into();
+            let claims = HomeClaims { labels: labels(*node), roles, ..HomeClaims::default() };
+            records.push(write(*node, claims.to_record(id(*node))));
+        }
+        HomeDirectoryBuilder::of(&records).stranded_by_hardening(settings)
+    };
+
+    let moved = (LIAR, HomeRole::Home);
+    assert_eq!(stranded(&[moved]), [(store.clone(), id(LIAR))]);
+    assert!(stranded(&[moved, (SOUTH, HomeRole::Follower(id(LIAR)))]).is_empty());
+    assert!(stranded(&[moved, (SOUTH, HomeRole::Home)]).is_empty());
+    assert!(stranded(&[(OFFICE, HomeRole::Home)]).is_empty());
 }
 
 #[test]

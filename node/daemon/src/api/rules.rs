@@ -104,7 +104,7 @@ impl<'a> RouteRule<'a> {
             | ("PUT", ["artifacts", _])
             | ("PUT" | "DELETE", ["publishers", _]) => Self::keyless(Deployer),
             ("PATCH", ["sites"])
-            | ("POST", ["sites", "check"])
+            | ("POST", ["sites", "check"] | ["sites", "hardening", "check"])
             | ("PUT" | "DELETE", ["offline-sites", _]) => Self::keyless(Admin),
             ("POST", ["operators"]) => Self::keyless(Needs::Invitation),
             ("GET" | "POST", ["papers"]) | ("GET", ["papers", _]) => Self::keyless(Owner),

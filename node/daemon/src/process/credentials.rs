@@ -10,9 +10,11 @@ use wattle_contracts::id::{NodeId, OperatorKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Admin, OperatorsOnlyPolicy, RecordBody, RecordKey};
 use wattle_contracts::trust::{InvitationBody, Invited, NodeCertificate, Token, UnixMillis};
+use wattle_mesh_core::homes::HomeDirectoryBuilder;
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_local::timestamp::rfc3339;
+use wattle_node_storage::state::{Database, RecordTable};
 
 use super::lifecycle::UpOptions;
 use super::own_site::SavedSite;
@@ -133,9 +135,35 @@ pub(super) fn load_credentials(
     site.bind(&belonging.certificate, &mut options.labels)?;
     site.check_relabelling(data_dir, &options.labels)?;
     if data_dir.certificate()?.as_ref() != Some(&belonging.certificate) {
+        check_homes(data_dir, key, &belonging.certificate)?;
         data_dir.keep_certificate(&belonging.certificate)?;
     }
     Ok(belonging)
+}
+
+/// Refuses a new invitation after which a hardened mesh would start a store empty.
+fn check_homes(data_dir: &DataDir, key: &SigningKey, certificate: &NodeCertificate) -> Result<()> {
+    if certificate.invitation.is_none() || !data_dir.database().exists() {
+        return Ok(());
+    }
+
+    let loaded = RecordTable::new(Database::open(&data_dir.database())?, key).load()?;
+    for damage in &loaded.damaged {
+        tracing::warn!("a stored record is damaged: {damage}");
+    }
+
+    let current = loaded.records.iter().filter(|it| !it.is_lost).map(|it| &it.record);
+    let stranded = HomeDirectoryBuilder::of(current).stranded_by_invitation(certificate);
+    let Some((instance, home)) = stranded.first() else { return Ok(()) };
+    bail!(
+        "this invitation was not used: with its labels, {instance} would start empty, although \
+         node {} has its data. Start this node as before, and move the store to a machine that \
+         stays (wattle store mv {} --to NODE). Then move the node (wattle site move NODE SITE), \
+         or use the invitation. If the data is outdated, as in a backup from before a move, join \
+         with an empty data folder, and revoke the former node",
+        home.short(),
+        instance.store
+    )
 }
 
 fn by_invitation(

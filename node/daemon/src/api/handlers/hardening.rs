@@ -6,8 +6,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use wattle_contracts::record::OfflineSite;
+use wattle_contracts::record::{Hardening, OfflineSite};
 use wattle_contracts::wire::RELEASE_0_4;
+use wattle_mesh_core::homes::HomeDirectoryBuilder;
 use wattle_node_api::HardeningFacts;
 use wattle_node_base::state::NodeState;
 
@@ -39,4 +40,20 @@ pub(super) async fn describe(State(state): State<Arc<NodeState>>) -> Response {
         shared: apps.flat_map(|app| roster.shared_parts(app)).collect(),
     };
     Json(facts).into_response()
+}
+
+/// The stores that would start empty under `settings`, each with the node that has its data.
+pub(super) async fn stranded_stores(
+    State(state): State<Arc<NodeState>>,
+    Json(mut settings): Json<Hardening>,
+) -> Response {
+    let Some(mesh) = state.mesh() else {
+        return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
+    };
+
+    let records = mesh.records();
+    // `Hardening::confirmed_of` needs this order, which reading the record would establish.
+    settings.confirmed.sort_by_key(|one| one.member);
+    let stranded = HomeDirectoryBuilder::of(records.iter()).stranded_by_hardening(settings);
+    Json(stranded).into_response()
 }

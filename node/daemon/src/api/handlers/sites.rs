@@ -32,6 +32,7 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/v1/sites", get(list).patch(change))
         .route("/v1/sites/values", get(values))
         .route("/v1/sites/hardening", get(super::hardening::describe))
+        .route("/v1/sites/hardening/check", post(super::hardening::stranded_stores))
         .route("/v1/sites/check", post(check))
         .route("/v1/sites/{id}/machines", get(super::site_machines::describe))
 }
