@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{OtherKey, Record, RecordBody, RecordKey, ReportKind, StoreInstance};
+use super::{Hlc, OtherKey, Record, RecordBody, RecordKey, ReportKind, StoreInstance};
 use crate::consensus::Lineage;
 use crate::id::{ComponentId, Digest, NodeId};
 use crate::store_identity::Incarnation;
@@ -50,6 +50,11 @@ pub enum StoreEventKind {
         kept_as: ComponentId,
         /// The time of its last write, by the node's clock.
         last_write: Option<UnixMillis>,
+    },
+    /// The node has led a shared store while its declaration selected all members.
+    Placed {
+        /// The version of the app's record at that time.
+        declared: Hlc,
     },
     /// A kind of a later version.
     #[serde(other)]

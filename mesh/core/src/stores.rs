@@ -16,6 +16,7 @@ mod implied;
 mod known_files;
 mod leader_call;
 mod leader_search;
+mod placed;
 mod reports;
 mod restored_mesh;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub use self::implied::keep_groups;
 pub use self::known_files::{KnownFiles, KnownFolder, OtherHome};
 pub use self::leader_call::{AttemptFailure, LeaderCall};
 pub use self::leader_search::{Leader, LeaderSearch};
+pub use self::placed::DeclaredPlace;
 pub use self::reports::has_lost_entries;
 pub use self::restored_mesh::{RestoredMesh, RestoredPeer};
 pub use self::writers::{Writers, is_open_to_sites, lacks_writers};
@@ -75,17 +77,26 @@ pub fn earlier_declarations<'a>(
     instance: &StoreInstance,
     get: impl Fn(&RecordKey) -> Option<&'a Record>,
 ) -> Vec<ProviderSpec> {
-    let kept = (0..AppVersion::EARLIER).filter_map(|slot| {
-        let record = get(&AppVersion::key(&instance.store.app, slot))?;
-        let (_, version) = AppVersion::read(&record.key, &record.body)?;
-        declaration_in(version.record?.app()?, instance).cloned()
-    });
-    kept.collect()
+    let kept = earlier_records(instance, get);
+    kept.iter().filter_map(|record| declaration_in(record.app()?, instance).cloned()).collect()
 }
 
 /// Whether a node with `labels` may have a replica that serves `instance`, in either mode.
 pub fn may_serve(instance: &StoreInstance, spec: &ProviderSpec, labels: &Labels) -> bool {
     Placement::role(instance, spec, labels) == Some(Seat::Replica)
+}
+
+/// The records that have declared the kept versions of the app of `instance`.
+fn earlier_records<'a>(
+    instance: &StoreInstance,
+    get: impl Fn(&RecordKey) -> Option<&'a Record>,
+) -> Vec<Record> {
+    let kept = (0..AppVersion::EARLIER).filter_map(|slot| {
+        let record = get(&AppVersion::key(&instance.store.app, slot))?;
+        let (_, version) = AppVersion::read(&record.key, &record.body)?;
+        version.record.map(|record| *record)
+    });
+    kept.collect()
 }
 
 fn declaration_in<'a>(app: &'a App, instance: &StoreInstance) -> Option<&'a ProviderSpec> {

@@ -5,6 +5,7 @@
 
 pub mod bulk;
 pub mod change_error;
+mod epochs;
 pub mod holds;
 pub mod pace;
 pub mod publishers;

@@ -2,10 +2,10 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
-use wattle_contracts::record::{Denial, ReplicationMode, StoreInstance};
+use wattle_contracts::record::{Denial, RecordKey, ReplicationMode, StoreInstance};
 use wattle_mesh_core::authorization::senders::{SenderFacts, StoreSenders};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::stores::{Writers, declaration, earlier_declarations, may_serve};
+use wattle_mesh_core::stores::{DeclaredPlace, Writers, declaration, earlier_declarations, may_serve};
 
 use crate::question::Question;
 use crate::state::NodeState;
@@ -50,6 +50,7 @@ impl NodeState {
                 labels,
                 earlier: &earlier,
                 is_in_place: &is_in_place,
+                is_handed_over: &|| self.is_handed_over(instance),
             };
             facts.check(senders)
         });
@@ -134,5 +135,19 @@ impl NodeState {
             Some(known) => read(&known.about.labels),
             None => read(mesh.rights().bound_labels(node).labels()),
         }
+    }
+
+    fn is_handed_over(&self, instance: &StoreInstance) -> bool {
+        let Some(mesh) = self.mesh() else { return false };
+        let records = mesh.records();
+        let app = records.get(&RecordKey::App(instance.store.app.clone()));
+        let Some(place) = app.and_then(|app| DeclaredPlace::of(instance, app)) else {
+            return false;
+        };
+
+        let epochs = self.epochs();
+        let histories = epochs.of(instance, self.published().deletions());
+        let labels = |node| mesh.rights().bound_labels(node).labels().clone();
+        place.is_reached(histories, labels, |key| records.get(key))
     }
 }

@@ -1,6 +1,6 @@
 //! The node's view of itself and of the mesh, which every service reads.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -22,6 +22,7 @@ use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, Messenger, View, WallClock};
 
 use crate::bulk::Parcels;
+use crate::epochs::KnownEpochs;
 use crate::holds::Holds;
 use crate::rpc::NodeClient;
 
@@ -49,6 +50,7 @@ pub struct NodeState {
     restart_holds: TaskTracker,
     parcels: Parcels,
     holds: Holds,
+    pub(crate) epochs: Mutex<Option<KnownEpochs>>,
 }
 
 impl NodeState {
@@ -67,6 +69,7 @@ impl NodeState {
             restart_holds: TaskTracker::new(),
             parcels: Parcels::default(),
             holds,
+            epochs: Mutex::default(),
         }
     }
 

@@ -23,7 +23,7 @@ mod work;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -47,7 +47,6 @@ use wattle_node_storage::state::{
 
 pub(crate) use self::as_copy::{DataPlace, ReplicaData};
 use self::group::{Command, Group};
-use self::histories::KnownEpochs;
 use self::inbound::Refusals;
 use self::locate::Locators;
 pub use self::reconcile::run;
@@ -86,7 +85,6 @@ pub struct ReplicaHost {
     /// Notified when the members or the standing of a replica have changed.
     changed: Notify,
     asides: Asides,
-    epochs: Mutex<Option<KnownEpochs>>,
     /// Notified when the records or the data that was set aside may need work.
     histories_due: Notify,
     /// Held while this node's records of histories change.
@@ -127,7 +125,6 @@ impl ReplicaHost {
         Ok(Self {
             transport: Transport::default(),
             asides: Asides::new(Arc::clone(&state), logs.clone(), tables.clone(), files.clone()),
-            epochs: Mutex::default(),
             histories_due: Notify::new(),
             recording: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),

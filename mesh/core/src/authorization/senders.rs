@@ -43,6 +43,8 @@ pub struct SenderFacts<'a> {
     pub earlier: &'a dyn Fn() -> Vec<ProviderSpec>,
     /// Returns whether a writer serves the store; without `writers`, a node that `on` selects.
     pub is_in_place: &'a dyn Fn() -> bool,
+    /// Returns whether the records say that the store [has reached](crate::stores::DeclaredPlace) the selected nodes.
+    pub is_handed_over: &'a dyn Fn() -> bool,
 }
 
 impl SenderFacts<'_> {
@@ -96,12 +98,18 @@ impl SenderFacts<'_> {
             return self.rights.is_at(self.node, &site);
         }
 
+        if CellName::of(self.labels) == CellName::of(self.desired.labels()) {
+            return true;
+        }
+        if (self.is_handed_over)() {
+            return false;
+        }
+
         let had_it = |spec: &ProviderSpec| {
             (self.has_seat(spec) && !(self.is_in_place)())
                 || spec.node.is_some_and(|home| self.rights.present(home) == self.node)
         };
-        CellName::of(self.labels) == CellName::of(self.desired.labels())
-            || self.desired.homes().role(self.node, self.instance) == Some(HomeRole::Home)
+        self.desired.homes().role(self.node, self.instance) == Some(HomeRole::Home)
             || declaration(self.desired, self.instance).is_some_and(had_it)
             || (self.earlier)().iter().any(had_it)
     }

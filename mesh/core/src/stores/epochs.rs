@@ -5,11 +5,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 
 use wattle_contracts::consensus::Lineage;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{
-    Record, RecordKey, StoreEpochs, StoreEvent, StoreEventKind, StoreInstance,
+    Hlc, Record, RecordKey, StoreEpochs, StoreEvent, StoreEventKind, StoreInstance,
 };
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_contracts::trust::UnixMillis;
@@ -79,7 +80,10 @@ impl EpochDirectory {
             StoreEventKind::Restored { at } => at.0,
             _ => 0,
         };
-        self.0.iter().map(move |(store, events)| {
+        let with_history = self.0.iter().filter(|(_, events)| {
+            events.iter().any(|(_, it)| !matches!(it.kind, StoreEventKind::Placed { .. }))
+        });
+        with_history.map(move |(store, events)| {
             (store, events.iter().map(number).fold(0, u64::wrapping_add))
         })
     }
@@ -140,6 +144,14 @@ impl<'a> Histories<'a> {
         times.max()
     }
 
+    /// The nodes that have reported the store as placed, each with the version of the app's record.
+    pub(super) fn placements(self) -> impl Iterator<Item = (NodeId, Hlc)> + 'a {
+        self.events().filter_map(|(writer, kind)| match kind {
+            StoreEventKind::Placed { declared } => Some((writer, *declared)),
+            _ => None,
+        })
+    }
+
     /// Whether an operator has deleted a replica without a recorded deletion, as an earlier command line does.
     pub(super) fn has_any_ended(self) -> bool {
         self.events().any(|(_, kind)| matches!(kind, StoreEventKind::Ended(_)))
@@ -169,9 +181,10 @@ pub fn next_record(
     let mut stores: BTreeMap<StoreInstance, Vec<StoreEvent>> = BTreeMap::new();
     for event in added.into_iter().chain(lasting.cloned()) {
         let kept = stores.entry(event.instance.clone()).or_default();
-        let is_restore = |it: &StoreEvent| matches!(it.kind, StoreEventKind::Restored { .. });
-        let is_repeated =
-            kept.contains(&event) || is_restore(&event) && kept.iter().any(is_restore);
+        let is_single =
+            matches!(event.kind, StoreEventKind::Restored { .. } | StoreEventKind::Placed { .. });
+        let is_alike = |it: &StoreEvent| discriminant(&it.kind) == discriminant(&event.kind);
+        let is_repeated = kept.contains(&event) || is_single && kept.iter().any(is_alike);
         if !is_repeated && event.incarnation >= deletions.incarnation(&event.instance) {
             kept.push(event);
         }
@@ -182,7 +195,10 @@ pub fn next_record(
         let (mut lineages, mut others): (Vec<_>, Vec<_>) =
             events.into_iter().partition(|event| lineage_of(&event.kind).is_some());
         // The order must not depend on what was added, or the record would be written again and again.
-        others.sort_by_key(|event| matches!(event.kind, StoreEventKind::Restored { .. }));
+        others.sort_by_key(|event| {
+            let is_placement = matches!(event.kind, StoreEventKind::Placed { .. });
+            (is_placement, matches!(event.kind, StoreEventKind::Restored { .. }))
+        });
         lineages.sort_by_key(|event| {
             let is_end = matches!(event.kind, StoreEventKind::Ended(_));
             Reverse((lineage_of(&event.kind).map(|it| (it.epoch(), it.id)), is_end))

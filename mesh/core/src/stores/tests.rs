@@ -7,9 +7,10 @@ use wattle_contracts::consensus::{
     Body, Lineage, Member, MemberStatus, Message, Position, ReplicaState, ReplicaStatus,
 };
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::StoreEventKind::{Begun, Ended, Forked, Restored};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::StoreEventKind::{Begun, Ended, Forked, Placed, Restored};
 use wattle_contracts::record::{
-    ProviderKind, Replication, ReplicationMode, StoreEpochs, StoreEvent, StoreEventKind, StoreSite,
+    Hlc, ProviderKind, RecordBody, Replication, ReplicationMode, StoreEpochs, StoreEvent, StoreEventKind, StoreSite,
 };
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_contracts::trust::UnixMillis;
@@ -394,4 +395,47 @@ proptest! {
         known.remove(1);
         prop_assert!(aside(write).is_fork(&known));
     }
+}
+
+#[test]
+fn a_handover_stays_finished_until_the_selectors_change() {
+    let key = SigningKey::from_seed([1; 32]).unwrap();
+    let shared = instance(None);
+    let name = &shared.store.app;
+    let time = |millis| Hlc { millis, counter: 0 };
+
+    // The app's versions have these `on`, and a node with `role` has reported under the one with the index `reported`.
+    let is_reached = |versions: &[&str], role: &str, reported: u64| {
+        let mut records = Vec::new();
+        for (number, on) in (0..).zip(versions) {
+            let mut app = App::new(name.clone());
+            app.providers.insert(shared.store.name.clone(), spec(on));
+            let body = RecordBody::App(Box::new(app));
+            let record = Record::sign(&key, RecordKey::App(name.clone()), time(number), body).unwrap();
+            let (slot, kept) = AppVersion::new(number, &record).to_record(name);
+            records.extend([Record::sign(&key, slot, time(number), kept).unwrap(), record]);
+        }
+
+        let mut till = Till::new(Standing::Member);
+        till.record(Placed { declared: time(reported) });
+        let place = DeclaredPlace::of(&shared, records.last().unwrap()).unwrap();
+        place.is_reached(till.facts().histories, |_| labels(role), |key| records.iter().find(|it| it.key == *key))
+    };
+
+    assert!(is_reached(&["till", "vault"], "vault", 1));
+    assert!(is_reached(&["till", "vault", "vault"], "vault", 1));
+    assert!(!is_reached(&["till", "vault"], "till", 1));
+    assert!(!is_reached(&["till", "vault"], "vault", 0));
+    assert!(!is_reached(&["vault", "till", "vault"], "vault", 0));
+}
+
+#[test]
+fn a_record_keeps_the_last_placement_of_a_store() {
+    let placed = |millis| event(Placed { declared: Hlc { millis, counter: 0 } });
+    let restored = event(Restored { at: WALL });
+    let before = StoreEpochs { events: vec![restored.clone(), placed(1)] };
+
+    let next = next_record(&before, vec![placed(2)], &Deletions::default());
+    assert_eq!(next.events, [restored, placed(2)]);
+    assert_eq!(next_record(&next, Vec::new(), &Deletions::default()), next);
 }

@@ -9,10 +9,10 @@ use anyhow::Result;
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::consensus::Lineage;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{StoreEpochs, StoreEvent, StoreEventKind, StoreInstance};
+use wattle_contracts::record::{RecordKey, StoreEpochs, StoreEvent, StoreEventKind, StoreInstance};
 use wattle_contracts::wire;
-use wattle_mesh_core::stores::{EpochDirectory, Histories, declaration, next_record};
-use wattle_node_base::lock;
+use wattle_mesh_core::stores::{DeclaredPlace, EpochDirectory, Histories, declaration, next_record};
+use wattle_mesh_net::Mesh;
 use wattle_node_storage::state::KeptCopy;
 
 use super::ReplicaHost;
@@ -28,33 +28,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval at which other nodes are asked whether a copy is replaced. Asking wakes their replicas.
 const MAX_ASK_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The directory, with the number of changes of the records that it includes.
-pub(super) struct KnownEpochs {
-    directory: Arc<EpochDirectory>,
-    changes: u64,
-}
-
 impl ReplicaHost {
     /// The histories of all stores, by this node's records.
     pub fn epochs(&self) -> Arc<EpochDirectory> {
-        let mut known = lock(&self.epochs);
-        let Some(mesh) = self.state.mesh() else { return Arc::default() };
-        let records = mesh.records();
-        let current = known.take().filter(|known| {
-            records
-                .changed_since(known.changes)
-                .is_some_and(|mut it| !it.any(EpochDirectory::depends_on))
-        });
-        let directory = match current {
-            Some(known) => known.directory,
-            None => Arc::new(
-                EpochDirectory::read(records.iter())
-                    .confined(&mesh.rights(), |key| records.get(key)),
-            ),
-        };
-        *known =
-            Some(KnownEpochs { directory: Arc::clone(&directory), changes: records.changes() });
-        directory
+        self.state.epochs()
     }
 
     /// Writes a signed record of what has happened to `instance`.
@@ -105,7 +82,8 @@ impl ReplicaHost {
         let _turn = self.recording.lock().await;
         let mesh = self.state.mesh_started()?;
         let mut shards: BTreeMap<u8, Vec<StoreEvent>> = BTreeMap::new();
-        for event in event.into_iter().chain(self.unrecorded_lineages()).chain(self.forks()) {
+        let due = [self.unrecorded_lineages(), self.forks(), self.placements(mesh)];
+        for event in event.into_iter().chain(due.into_iter().flatten()) {
             shards.entry(StoreEpochs::shard_of(&event.instance)).or_default().push(event);
         }
 
@@ -131,6 +109,24 @@ impl ReplicaHost {
             (!is_recorded).then(|| self.event(&group.instance, StoreEventKind::Begun(lineage)))
         });
         unrecorded.collect()
+    }
+
+    /// The reports on the shared stores that this node leads. They count only where labels are bound.
+    fn placements(&self, mesh: &Mesh) -> Vec<StoreEvent> {
+        let rights = mesh.rights();
+        if !rights.is_hardened() {
+            return Vec::new();
+        }
+
+        let records = mesh.records();
+        let labels = |node| rights.bound_labels(node).labels().clone();
+        let placed = self.all().into_iter().filter_map(|group| {
+            let app = records.get(&RecordKey::App(group.instance.store.app.clone()))?;
+            let place = DeclaredPlace::of(&group.instance, app)?;
+            let status = group.with(|shared| shared.status.clone())?;
+            Some(self.event(&group.instance, place.report(&status, labels)?))
+        });
+        placed.collect()
     }
 
     fn forks(&self) -> Vec<StoreEvent> {
