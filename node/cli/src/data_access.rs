@@ -427,6 +427,13 @@ impl StoreArgs {
                 see: wattle help no-contact"
             );
         };
+
+        // Such a node would answer from the store of its own site.
+        if !wanted.is_used_by(&node.labels) {
+            bail!(Electing(format!(
+                "`{store}`{place} is led by a node of another site; see: wattle store ls"
+            )));
+        }
         Ok((node.id, place, replicas.is_some()))
     }
 }
@@ -497,7 +504,7 @@ pub(crate) fn serving_node<'a>(
     let is_home = |node: &NodeInfo| spec.node == Some(node.id) || elected.contains(&node.id);
     let serves = |node: &&NodeInfo| {
         if spec.kind.is_stateful() {
-            is_home(node) || node.runs.contains(store)
+            is_home(node) || (node.runs.contains(store) && carries(&node.labels, &spec.on))
         } else {
             carries(&node.labels, &spec.on)
         }

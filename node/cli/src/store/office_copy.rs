@@ -6,8 +6,9 @@ use anyhow::{Result, bail};
 use futures::TryStreamExt as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use wattle_contracts::id::{CellName, ComponentId, NodeId};
-use wattle_contracts::record::StoreSite;
+use wattle_mesh_core::routing::carries;
+use wattle_contracts::id::{Labels, CellName, ComponentId, NodeId};
+use wattle_contracts::record::{ProviderSpec, StoreSite};
 use wattle_mesh_core::stores::newest_copy;
 use wattle_node_api::{
     ClientError, MemberStatus, NodesReply, OFFICE_COPIES_QUESTION, OfficeCopy, ReplicaSet,
@@ -63,12 +64,14 @@ impl FoundCopies {
         store: &ComponentId,
         sets: &[&ReplicaSet],
     ) -> Self {
-        let members = sets.iter().flat_map(|set| &set.members).filter(|one| one.reachable);
-        let mut asked: BTreeSet<NodeId> =
-            holders(nodes).chain(members.map(|one| one.node)).collect();
         let app = declared_app(asker.client(), store).await.ok().flatten();
-        let keepers = keepers(app.as_ref().and_then(|app| app.providers.get(&store.name)), nodes);
-        asked.extend(keepers.into_iter().filter(|node| is_there(nodes, *node)));
+        let spec = app.as_ref().and_then(|app| app.providers.get(&store.name));
+        let mut offices: BTreeSet<NodeId> = holders(nodes).collect();
+        offices.extend(keepers(spec, nodes).into_iter().filter(|node| is_there(nodes, *node)));
+
+        let members = sets.iter().flat_map(|set| &set.members).filter(|one| one.reachable);
+        let mut asked = offices.clone();
+        asked.extend(members.map(|one| one.node));
 
         let answers = asked.into_iter().map(async |node| {
             let lines =
@@ -83,6 +86,11 @@ impl FoundCopies {
                 Err(error) => found.failure = Some(error),
             }
         }
+
+        found.copies.retain(|(node, copy)| {
+            let member = nodes.nodes.iter().find(|it| it.id == *node);
+            offices.contains(node) || member.is_some_and(|it| may_have(&it.labels, copy, spec))
+        });
         found
     }
 
@@ -103,6 +111,16 @@ impl FoundCopies {
         }
         Ok(newest_copy(&self.copies, |(_, copy)| copy.age()).cloned())
     }
+}
+
+/// Whether a replica's node with `labels` is believed to have `copy`. Only a tiebreaker has those of other sites.
+fn may_have(labels: &Labels, copy: &OfficeCopy, spec: Option<&ProviderSpec>) -> bool {
+    let tiebreaker = spec.and_then(|spec| spec.replication.as_ref()?.tiebreaker.as_ref());
+    let is_own = match &copy.instance.site {
+        Some(site) => site.contains(labels) && !copy.is_carried(),
+        None => spec.is_none_or(|spec| spec.per.is_none()),
+    };
+    is_own || tiebreaker.is_some_and(|on| carries(labels, on))
 }
 
 /// The origin and the age of `copy`, whose site `nodes` names.

@@ -94,7 +94,7 @@ impl Deployer {
             None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => {
                 return None;
             }
-            None => self.stores.find_home(store).await?,
+            None => self.stores.find_home(store, None).await?,
         };
         let home = mesh.present(home);
         (!self.state.is_gone(home) && self.stores.may_have_data(home, store).await).then_some(home)

@@ -235,7 +235,7 @@ fn selectors(
             [spec.on.clone(), wanted.on.clone()].into_iter().chain(tiebreaker).collect()
         }
         // A replica may be on a node that has lost the labels, so only all nodes together can tell that none is left.
-        _ => vec![LabelSelector::new()],
+        _ => vec![LabelSelector::new(), wanted.on.clone()],
     }
 }
 

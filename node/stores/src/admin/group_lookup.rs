@@ -16,7 +16,7 @@ const ASKED_AT_ONCE: usize = 32;
 /// The nodes with replicas of a store, at all sites. None of them is revoked.
 #[derive(Debug, Default)]
 pub struct FoundReplicas {
-    /// Those that have reported a complete replica, other than tiebreakers.
+    /// Those that have reported a complete replica, and may hold the store. Tiebreakers are left out.
     pub holders: BTreeSet<NodeId>,
     /// The members of its groups. At a site without a report, the nodes that may be members and have not answered.
     pub members: BTreeSet<NodeId>,
@@ -42,7 +42,7 @@ impl StoreAdmin {
         per: Option<&str>,
         selectors: &[LabelSelector],
     ) -> FoundReplicas {
-        let found = self.replicas_at(self.possible_members(store, per, selectors)).await;
+        let found = self.replicas_at(self.possible_members(store, per, selectors), selectors).await;
         if per.is_none() || !found.members.is_empty() {
             return found;
         }
@@ -58,13 +58,13 @@ impl StoreAdmin {
             .collect();
         let groups = self.recorded_groups(store, per);
         let sites = groups.into_iter().map(|instance| (instance, selected.clone())).collect();
-        self.replicas_at(sites).await
+        self.replicas_at(sites, selectors).await
     }
 
-    async fn replicas_at(&self, sites: BTreeMap<StoreInstance, BTreeSet<NodeId>>) -> FoundReplicas {
+    async fn replicas_at(&self, sites: BTreeMap<StoreInstance, BTreeSet<NodeId>>, selectors: &[LabelSelector]) -> FoundReplicas {
         let asked: Vec<_> = sites
             .into_iter()
-            .map(|(instance, nodes)| self.replicas_among(instance, nodes))
+            .map(|(instance, nodes)| self.replicas_among(instance, nodes, selectors))
             .collect();
         let sites: Vec<_> = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
 
@@ -110,6 +110,7 @@ impl StoreAdmin {
         &self,
         instance: StoreInstance,
         nodes: BTreeSet<NodeId>,
+        selectors: &[LabelSelector],
     ) -> FoundReplicas {
         let nodes = Vec::from_iter(nodes);
         let mut reports: BTreeMap<NodeId, Option<ReplicaStatus>> = BTreeMap::new();
@@ -131,7 +132,13 @@ impl StoreAdmin {
                 continue;
             }
 
+            // Any report keeps the store from being deleted, but only a holder's decides where it continues.
             found.members.insert(*node);
+            let named = selectors.iter().filter(|on| !on.is_empty());
+            if !self.is_believed(*node, &instance, named) {
+                continue;
+            }
+
             found.members.extend(status.members.iter().map(|one| one.member.node));
             if !status.is_tiebreaker {
                 found.holders.insert(*node);

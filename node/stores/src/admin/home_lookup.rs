@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::placement;
@@ -24,9 +25,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_TRIED: usize = 8;
 
 impl StoreAdmin {
-    /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes,
-    /// except those of version 0.1.
-    pub async fn find_home(&self, store: &ComponentId) -> Option<NodeId> {
+    /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes
+    /// that may hold it or that its next `on` selects, except those of version 0.1.
+    pub async fn find_home(&self, store: &ComponentId, on: Option<&LabelSelector>) -> Option<NodeId> {
         if let Some(home) = self.knows_home(store).await.ok().flatten() {
             // The store may have moved again, and its previous home knows where.
             let is_there = home != self.state.id() && answers_transfers(&self.state, home);
@@ -39,8 +40,9 @@ impl StoreAdmin {
 
         let client = self.state.client().ok()?.about(store);
         let answers = client.call_many(others, &Transfer::Home, ANSWER_TIMEOUT).await;
+        let instance = StoreInstance { store: store.clone(), site: None };
         let homes = answers.into_iter().filter_map(|(node, answer)| match answer {
-            Ok(Answer::Home(Some(home))) => Some((home == node, home)),
+            Ok(Answer::Home(Some(home))) if self.is_believed(node, &instance, on) => Some((home == node, home)),
             _ => None,
         });
         // Prefer the answer of the home itself.
@@ -52,7 +54,7 @@ impl StoreAdmin {
     /// Each node numbers the copies that it sets aside, so such a name can have several homes, and `on` selects one. Any
     /// other store has one home, and its data elsewhere is outdated.
     pub async fn find_home_on(&self, store: &ComponentId, on: &LabelSelector) -> Option<NodeId> {
-        let last = self.find_home(store).await;
+        let last = self.find_home(store, Some(on)).await;
         if Purpose::of(store).is_none() {
             return last;
         }
@@ -69,6 +71,19 @@ impl StoreAdmin {
 
         let selected = view.nodes.keys().copied().filter(is_selected).collect();
         self.holder_among(selected, store).await.or(last)
+    }
+
+    /// Whether the answer of `node` on the place of `instance` counts: it may hold the store, or one of `selectors` allows that.
+    pub(super) fn is_believed<'a>(
+        &self,
+        node: NodeId,
+        instance: &StoreInstance,
+        selectors: impl IntoIterator<Item = &'a LabelSelector>,
+    ) -> bool {
+        let is_selected = self.state.with_labels_of(node, |labels| {
+            instance.is_used_by(labels) && selectors.into_iter().any(|on| carries(labels, on))
+        });
+        is_selected || self.state.may_hold(node, instance)
     }
 
     /// Chooses the home of an empty store, avoiding nodes that hold old data of it. Also returns whether it found
