@@ -82,6 +82,10 @@ impl Catalog {
         for run in runs.values_mut() {
             if let Some(first) = run.changes.iter().position(|name| name.seal.excludes(time)) {
                 run.changes.truncate(first);
+                run.unreachable.clear();
+            }
+            if let Some(first) = run.unreachable.iter().position(|name| name.seal.excludes(time)) {
+                run.unreachable.truncate(first);
             }
         }
         Self { writer: self.writer, runs }
@@ -137,9 +141,11 @@ impl Catalog {
 
     /// The restorable periods, in order and without overlap. A snapshot stands for the time until the next one.
     pub fn periods(&self) -> Vec<Period> {
+        let lost = self.runs.values().flat_map(|run| &run.unreachable);
+        let lost_from = lost.map(|name| name.span.0.max(name.seal.floor)).min();
         let mut all: Vec<_> = self
             .whole_runs()
-            .filter_map(|run| Some((run.sealed_period()?, run.is_snapshot())))
+            .filter_map(|run| Some((run.sealed_period(lost_from)?, run.is_snapshot())))
             .collect();
         all.sort_unstable();
         all.dedup_by(|(next, is_snapshot), (joined, _)| {
@@ -286,11 +292,17 @@ impl Run {
         Some(Period { from_ms: ends.find(|end| *end <= to_ms)?, to_ms })
     }
 
-    /// Its period, with the times that it had reached before a backdated segment.
-    fn sealed_period(&self) -> Option<Period> {
+    /// Its period, with the times that it had reached before a backdated segment, and without those before the floor of its base.
+    fn sealed_period(&self, lost_from: Option<u64>) -> Option<Period> {
         let period = self.period()?;
         let floors = self.changes.iter().map(|name| name.seal.floor);
-        Some(Period { to_ms: floors.fold(period.to_ms, u64::max), ..period })
+        let to_ms = floors.fold(period.to_ms, u64::max);
+
+        // A new copy may replace lost segments.
+        let floors = self.base.iter().map(|name| name.seal.floor);
+        let from_ms = floors.fold(period.from_ms, u64::max);
+        let from_ms = lost_from.map_or(from_ms, |lost| lost.clamp(period.from_ms, from_ms));
+        (from_ms <= to_ms).then_some(Period { from_ms, to_ms })
     }
 
     /// The last segment, if it should take the next changes too. That keeps the number of objects low.

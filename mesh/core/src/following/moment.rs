@@ -3,6 +3,8 @@
 //! Changes are ordered by their index, since clocks jump. The state at a time lies between a change that is not later and
 //! a next one that is. If the clock was set back, there may be several such places.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::catalog::MAX_SKEW_MILLIS;
@@ -68,6 +70,20 @@ impl MomentSearch {
             (None, Some(start)) => Unrestorable::Before(start),
             (None, None) => Unrestorable::Empty,
         })
+    }
+
+    /// Like [`Self::new`], in a history with [seals](super::Seal). Backdated segments fill no gap: they count only for a time
+    /// whose first account the keeper has lost.
+    pub fn sealed(
+        catalog: &Catalog,
+        damaged: &BTreeSet<SegmentName>,
+        time: u64,
+    ) -> Result<Self, Unrestorable> {
+        // Only `damaged` segments are lost. A change that does not fit must not hide the earlier ones in its segment.
+        match Self::new(&catalog.with_damage(damaged).first_account(time), time) {
+            Err(Unrestorable::Lost) => Self::new(catalog, time),
+            first => first,
+        }
     }
 
     /// The segments that may have the time.

@@ -61,7 +61,7 @@ impl Archive {
     }
 
     fn at(&self, time: u64) -> Result<u64, Unrestorable> {
-        let mut search = MomentSearch::new(&self.catalog().first_account(time), time)?;
+        let mut search = MomentSearch::sealed(&self.catalog(), &BTreeSet::new(), time)?;
         search.segments().iter().for_each(|name| search.visit(&self.0[name]));
         search.finish().map(|(_, index)| index)
     }
@@ -247,4 +247,23 @@ fn the_segments_after_a_lost_one_stay_and_count_again_once_it_is_back() {
 
     archive.0.retain(|name, _| name.piece.is_none());
     assert!(archive.catalog().current().unwrap().has_lost_base() && !archive.clean(70, DAY));
+}
+
+#[test]
+fn a_backdated_copy_replaces_lost_segments_and_fills_no_gap() {
+    let mut archive = Archive::default().with(&[100, 110], 1).with(&[150, 160], 1);
+    let first = archive.0.keys().take(1).copied().collect();
+    let run = archive.catalog().next_run();
+    let place = archive.put_sealed(run, base(point(7, 50), point(7, 50)), 900);
+    archive.put_sealed(run, Segment::of_changes(place, vec![change(8, 170)], 200), 900);
+
+    assert_eq!(archive.at(60), Err(Unrestorable::Before(100)));
+    assert_eq!(archive.at(130), Err(Unrestorable::Gap(Period { from_ms: 110, to_ms: 150 })));
+    assert_eq!([105, 165, 180].map(|time| archive.at(time)), [Ok(0), Ok(7), Ok(8)]);
+    let periods = [(100, 110), (150, 200)].map(|(from_ms, to_ms)| Period { from_ms, to_ms });
+    assert_eq!(archive.catalog().periods(), periods);
+
+    let damaged = archive.catalog().with_damage(&first);
+    MomentSearch::sealed(&damaged, &first, 105).unwrap();
+    MomentSearch::sealed(&damaged, &first, 130).unwrap_err();
 }

@@ -265,14 +265,13 @@ async fn demand(follower: &Follower) {
 
 /// The run that has the state at `time`, and the index of that state.
 async fn locate(archive: &mut Archive, time: u64, is_last: bool) -> Result<(Run, u64)> {
-    // A change that does not fit must not hide the earlier ones in its segment.
-    let first = (archive.is_sealing && !is_last)
-        .then(|| archive.catalog().with_damage(archive.faults().damaged()).first_account(time));
-    let mut search = match first.map(|catalog| MomentSearch::new(&catalog, time)) {
-        Some(Ok(search)) => search,
-        _ => MomentSearch::new(archive.catalog(), time).map_err(explain)?,
+    let search = if archive.is_sealing && !is_last {
+        MomentSearch::sealed(archive.catalog(), archive.faults().damaged(), time)
+    } else {
+        MomentSearch::new(archive.catalog(), time)
     };
 
+    let mut search = search.map_err(explain)?;
     for name in search.segments() {
         search.visit(&archive.read(name).await?);
     }
