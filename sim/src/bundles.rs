@@ -12,6 +12,7 @@ use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_contracts::wire;
+use wattle_mesh_core::stores::Writers;
 use wattle_mesh_core::bundles::{
     Arrival, BundleRefusal, Exchange, Lacking, Receiver, Review, Route, Trip, record_tags,
 };
@@ -156,12 +157,13 @@ pub(crate) fn store_position(vector: Option<&Vector>) -> Vec<u8> {
 }
 
 /// The writes that the other end has of `store`. Nodes that were away count only if there is no other.
-pub(crate) fn their_vector(exchange: &Exchange, store: &str) -> Option<Vector> {
+pub(crate) fn their_vector(exchange: &Exchange, store: &str, is_writer: impl Fn(NodeId) -> bool) -> Option<Vector> {
     let all = exchange.their_holdings().iter();
     let all = all.filter(|one| one.kind == CargoKind::EACH_SIDE && one.name == store);
     let (away, present): (Vec<_>, Vec<_>) =
         all.partition(|one| exchange.their_absent_nodes().contains(&one.node));
-    let counted = if present.is_empty() { away } else { present };
+    let mut counted = if present.is_empty() { away } else { present };
+    Writers::keep_recipients(&mut counted, |one| is_writer(one.node));
     let vectors =
         counted.iter().filter_map(|one| wire::decode::<Option<Vector>>(&one.position).ok()?);
     vectors.reduce(|mut joined, vector| {

@@ -5,6 +5,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::NodeCertificate;
+use wattle_mesh_core::stores::Writers;
 use wattle_mesh_core::bundles::{Arrival, Exchange, Route};
 use wattle_mesh_core::outbox::Batch;
 
@@ -88,9 +89,9 @@ impl SimulatedMesh {
             self.with(node, |machine, cx| machine.confirm_messages(exchange.their_holdings(), cx));
         }
         let mut stores: Vec<&StoreChanges> = bundle.stores.iter().collect();
+        stores.retain(|changes| !self.take_store(number, changes));
         for node in self.neighbours(number) {
             self.with(node, |machine, cx| {
-                stores.retain(|changes| !machine.take_store(changes, cx));
                 for (instance, state) in &bundle.states {
                     machine.take_state(instance, state, cx);
                 }
@@ -105,6 +106,22 @@ impl SimulatedMesh {
     /// Notes an event of a courier's trip.
     pub(crate) fn note_bundle(&mut self, number: usize, what: String) {
         self.note(number, SimEvent::Bundle(what));
+    }
+
+    /// Merges `changes` into a replica at the site of the node `number`. Returns whether one has taken them.
+    fn take_store(&mut self, number: usize, changes: &StoreChanges) -> bool {
+        let replicas = self.neighbours(number).into_iter().filter_map(|other| {
+            let node = self.nodes.get(other)?;
+            Some((other, node.machine.as_ref()?.writes_to(changes, node.disk.kept())?))
+        });
+        let mut replicas: Vec<_> = replicas.collect();
+        Writers::keep_recipients(&mut replicas, |(_, is_writer)| *is_writer);
+
+        replicas.into_iter().any(|(node, _)| {
+            let mut is_merged = false;
+            self.with(node, |machine, cx| is_merged = machine.take_store(changes, cx));
+            is_merged
+        })
     }
 
     fn accept(&self, number: usize, bundle: &Bundle) -> Result<(Accepted, Exchange), NotTaken> {

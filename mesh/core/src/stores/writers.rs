@@ -42,6 +42,14 @@ impl<'a> Writers<'a> {
         }
     }
 
+    /// Narrows the `replicas` at one end of a bundle to those that may take its changes for all: the writers, if there are any.
+    /// A writer gets nothing from its other neighbours.
+    pub fn keep_recipients<T>(replicas: &mut Vec<T>, is_writer: impl Fn(&T) -> bool) {
+        if replicas.iter().any(&is_writer) {
+            replicas.retain(is_writer);
+        }
+    }
+
     /// Whether a node with the labels `to` may merge or read the replica on one with the labels `from`.
     ///
     /// A merge takes a write that is left out for a deleted one, so whoever passes data on can change it.

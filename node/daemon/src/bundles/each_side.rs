@@ -97,10 +97,7 @@ fn position_of_peer(
     if all.iter().any(|(node, _)| !known.away.contains(node)) {
         all.retain(|(node, _)| !known.away.contains(node));
     }
-    // A writer gets nothing from its other neighbours.
-    if all.iter().any(|(node, _)| is_writer(*node)) {
-        all.retain(|(node, _)| is_writer(*node));
-    }
+    Writers::keep_recipients(&mut all, |(node, _)| is_writer(*node));
 
     let mut joined = Position::default();
     for (node, Position { vector, receiving, missing }) in all {
@@ -323,9 +320,9 @@ impl Cargo for EachSideCargo {
             nodes.retain(|node| {
                 chosen.is_empty() || chosen.contains(node) || serving.contains(node)
             });
+            Writers::keep_recipients(&mut nodes, |node| self.is_writer(&replica, *node));
             let rank = |node: &NodeId| {
                 (
-                    !self.is_writer(&replica, *node),
                     !receiving.contains(node),
                     !serving.contains(node),
                     *node != me,

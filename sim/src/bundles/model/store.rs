@@ -107,7 +107,7 @@ impl Run {
         let (id, nodes) = (self.rng.random(), self.ends[end].iter());
         let ready = nodes.filter(|node| node.is_up && vector_of(&node.disk.store).is_some());
         let Some(source) = ready.min_by_key(|node| node.member.id) else { return Vec::new() };
-        changes(&source.disk.store, their_vector(exchange, ""), (id, 100), room)
+        changes(&source.disk.store, their_vector(exchange, "", |_| true), (id, 100), room)
     }
 
     /// After a restore, excuses the writes that no replica has.

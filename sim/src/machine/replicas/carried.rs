@@ -48,7 +48,8 @@ impl Machine {
     ) {
         for store in self.crossing_stores(peer) {
             let Some(data) = cx.disk.stores().merging(&store, false) else { continue };
-            let (own, theirs) = (data.summary().vector, their_vector(exchange, &store.to_string()));
+            let own = data.summary().vector;
+            let theirs = their_vector(exchange, &store.to_string(), |node| self.is_writer(&store, node));
             let is_known = theirs.as_ref().is_some_and(|theirs| theirs.includes(&own));
             if !is_known
                 && self.is_writer(&store, self.me)
@@ -66,7 +67,7 @@ impl Machine {
         }
     }
 
-    /// Merges changes into its replica. Returns whether that has worked, and all its neighbours may get them from it.
+    /// Merges changes into its replica. Returns whether that has worked.
     pub(crate) fn take_store(&mut self, carried: &StoreChanges, cx: &mut Cx<'_>) -> bool {
         if !Writers::of(&self.desired, &carried.store).include(&carried.source) {
             return false;
@@ -76,11 +77,13 @@ impl Machine {
         let is_merged = data.is_some_and(|data| data.merge(carried.changes.clone()).is_ok());
         self.spread_writes(cx);
         self.settle(cx);
+        is_merged
+    }
 
-        let is_writer = |node| self.is_writer(&carried.store, node);
-        let has_writer =
-            self.node.everybody().any(|node| self.node.is_near(node) && is_writer(node));
-        is_merged && (is_writer(self.me) || !has_writer)
+    /// Whether it is among the writers of the store of `carried`; `None` if it has no replica.
+    pub(crate) fn writes_to(&self, carried: &StoreChanges, disk: &DiskContents) -> Option<bool> {
+        let replica = disk.stores().merging(&carried.store, false);
+        replica.map(|_| self.is_writer(&carried.store, self.me))
     }
 
     /// The stores whose `on` and `per` select a node of the cell `peer`.
