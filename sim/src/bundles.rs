@@ -12,13 +12,13 @@ use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_contracts::wire;
-use wattle_mesh_core::stores::Writers;
 use wattle_mesh_core::bundles::{
     Arrival, BundleRefusal, Exchange, Lacking, Receiver, Review, Route, Trip, record_tags,
 };
 use wattle_mesh_core::merge::Vector;
 use wattle_mesh_core::records::Records;
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::stores::Writers;
 
 /// The files of a bundle, without those of its cargo.
 #[derive(Debug, Clone)]
@@ -157,7 +157,11 @@ pub(crate) fn store_position(vector: Option<&Vector>) -> Vec<u8> {
 }
 
 /// The writes that the other end has of `store`. Nodes that were away count only if there is no other.
-pub(crate) fn their_vector(exchange: &Exchange, store: &str, is_writer: impl Fn(NodeId) -> bool) -> Option<Vector> {
+pub(crate) fn their_vector(
+    exchange: &Exchange,
+    store: &str,
+    is_writer: impl Fn(NodeId) -> bool,
+) -> Option<Vector> {
     let all = exchange.their_holdings().iter();
     let all = all.filter(|one| one.kind == CargoKind::EACH_SIDE && one.name == store);
     let (away, present): (Vec<_>, Vec<_>) =

@@ -1,6 +1,7 @@
 //! A malicious member of the mesh: it has valid certificates and speaks the protocol, but sends arbitrary messages.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,20 +24,35 @@ use wattle_tests::{TestMesh, TestNode};
 pub(crate) struct Liar {
     pub(crate) mesh: Mesh,
     pub(crate) key: Arc<SigningKey>,
+    pub(crate) decoy: Arc<Decoy>,
 }
 
-/// Serves nothing and stores nothing.
+/// Notes the calls that the liar gets, and answers those for which a test has prepared a reply.
+#[derive(Default)]
+pub(crate) struct Decoy {
+    pub(crate) calls: Mutex<Vec<Arc<CallRoute>>>,
+    /// The payload of the reply to each payload.
+    pub(crate) replies: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
+}
+
+/// Stores nothing.
 struct Nothing;
 
-impl PeerService for Nothing {
+impl PeerService for Decoy {
     fn call(
         &self,
         _: NodeId,
-        _: CallHeader,
-        _: Bytes,
+        header: CallHeader,
+        payload: Bytes,
         _: Option<BodyStream>,
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
-        Box::pin(async move { Err(CallError::new(ErrorKind::NotLinked, "there is nothing here")) })
+        self.calls.lock().unwrap().push(header.route);
+
+        let reply = match self.replies.lock().unwrap().get(&*payload) {
+            Some(reply) => Ok(Reply::new(Bytes::from(reply.clone()))),
+            None => Err(CallError::new(ErrorKind::NotLinked, "there is nothing here")),
+        };
+        Box::pin(async move { reply })
     }
 
     fn artifact(&self, _: Digest) -> BoxFuture<'_, Option<ArtifactSource>> {
@@ -105,8 +121,9 @@ impl Liar {
         config.join = vec![local.unwrap_or(&addresses[0]).parse().unwrap()];
         config.about = About { version: "0.1.0".into(), ..About::default() };
         alter(&mut config);
-        let mesh = Mesh::start(config, Arc::new(Nothing), Arc::new(Nothing)).await.unwrap();
-        Self { mesh, key }
+        let decoy = Arc::<Decoy>::default();
+        let mesh = Mesh::start(config, Arc::new(Nothing), decoy.clone()).await.unwrap();
+        Self { mesh, key, decoy }
     }
 
     pub(crate) fn id(&self) -> String {

@@ -1,5 +1,6 @@
 //! A member of one site that holds a valid key, and acts in the name of other sites below the command line.
 
+mod announcements;
 mod bundles;
 mod labels;
 mod messages;

@@ -5,7 +5,9 @@ use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{Denial, RecordKey, ReplicationMode, StoreInstance};
 use wattle_mesh_core::authorization::senders::{SenderFacts, StoreSenders};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::stores::{DeclaredPlace, Writers, declaration, earlier_declarations, may_serve};
+use wattle_mesh_core::stores::{
+    DeclaredPlace, Writers, declaration, earlier_declarations, may_serve,
+};
 
 use crate::question::Question;
 use crate::state::NodeState;

@@ -5,9 +5,9 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::NodeCertificate;
-use wattle_mesh_core::stores::Writers;
 use wattle_mesh_core::bundles::{Arrival, Exchange, Route};
 use wattle_mesh_core::outbox::Batch;
+use wattle_mesh_core::stores::Writers;
 
 use super::SimulatedMesh;
 use super::clock::BEGINNING;

@@ -10,7 +10,8 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::StoreEventKind::{Begun, Ended, Forked, Placed, Restored};
 use wattle_contracts::record::{
-    Hlc, ProviderKind, RecordBody, Replication, ReplicationMode, StoreEpochs, StoreEvent, StoreEventKind, StoreSite,
+    Hlc, ProviderKind, RecordBody, Replication, ReplicationMode, StoreEpochs, StoreEvent,
+    StoreEventKind, StoreSite,
 };
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_contracts::trust::UnixMillis;
@@ -411,7 +412,8 @@ fn a_handover_stays_finished_until_the_selectors_change() {
             let mut app = App::new(name.clone());
             app.providers.insert(shared.store.name.clone(), spec(on));
             let body = RecordBody::App(Box::new(app));
-            let record = Record::sign(&key, RecordKey::App(name.clone()), time(number), body).unwrap();
+            let record =
+                Record::sign(&key, RecordKey::App(name.clone()), time(number), body).unwrap();
             let (slot, kept) = AppVersion::new(number, &record).to_record(name);
             records.extend([Record::sign(&key, slot, time(number), kept).unwrap(), record]);
         }
@@ -419,7 +421,11 @@ fn a_handover_stays_finished_until_the_selectors_change() {
         let mut till = Till::new(Standing::Member);
         till.record(Placed { declared: time(reported) });
         let place = DeclaredPlace::of(&shared, records.last().unwrap()).unwrap();
-        place.is_reached(till.facts().histories, |_| labels(role), |key| records.iter().find(|it| it.key == *key))
+        place.is_reached(
+            till.facts().histories,
+            |_| labels(role),
+            |key| records.iter().find(|it| it.key == *key),
+        )
     };
 
     assert!(is_reached(&["till", "vault"], "vault", 1));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{App, RecordBody, RecordKey};
+use wattle_contracts::record::{App, Hardening, MemberBinding, RecordBody, RecordKey};
 use wattle_contracts::wire;
 use wattle_mesh_core::cells::ranked;
 use wattle_mesh_net::{Load, Mesh, MeshConfig, NodeStatus, NodeView, Runs, View};
@@ -240,4 +240,42 @@ async fn a_bridge_that_dies_is_replaced() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hardened_mesh_sends_no_call_through_a_third_site_unless_that_is_central() {
+    let world = World::new();
+    let middle = start(in_cell(world.config(3), "west")).await;
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let hidden = |number: u8, cell| {
+        let mut config = in_cell(world.joining(number, &middle), cell);
+        config.advertise = vec![format!("/ip4/127.0.0.1/udp/{port}/quic-v1").parse().unwrap()];
+        config
+    };
+    let caller = start(hidden(1, "north")).await;
+    let callee = start(hidden(2, "south")).await;
+    let to = callee.node_id();
+    let is_relayed = |view: &View| view.node(to).is_some_and(|it| it.via == Some(id(3)));
+    until(&caller, "the third site relays", is_relayed).await;
+
+    let mut confirmed = [(1, "north"), (2, "south"), (3, "west")].map(|(number, cell)| MemberBinding {
+        labels: [("cell".into(), cell.into())].into(),
+        ..MemberBinding::new(id(number), None)
+    });
+    confirmed.sort_by_key(|one| one.member);
+    let call_with_central = async |site: &str| {
+        let settings =
+            Hardening { confirmed: confirmed.to_vec(), ..Hardening::new([site.parse().unwrap()]) };
+        let context = middle.causal_context(Hardening::key()).await.unwrap();
+        let record = context.sign(&world.authority, Hardening::key(), settings.to_body()).unwrap();
+        middle.take_record(record).await.unwrap();
+        eventually("the caller knows it", || caller.rights().hardening() == Some(&settings)).await;
+        caller.call(to, header("echo"), Bytes::new(), None).await
+    };
+
+    call_with_central("west").await.unwrap();
+    let error = call_with_central("south").await.unwrap_err();
+    assert!(error.message.contains("no central site relays"), "{error}");
+    assert_eq!(middle.metrics().calls_relayed, 1);
 }

@@ -6,9 +6,9 @@ use anyhow::{Result, bail};
 use futures::TryStreamExt as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use wattle_mesh_core::routing::carries;
-use wattle_contracts::id::{Labels, CellName, ComponentId, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreSite};
+use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::stores::newest_copy;
 use wattle_node_api::{
     ClientError, MemberStatus, NodesReply, OFFICE_COPIES_QUESTION, OfficeCopy, ReplicaSet,

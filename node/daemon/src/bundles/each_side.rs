@@ -321,13 +321,8 @@ impl Cargo for EachSideCargo {
                 chosen.is_empty() || chosen.contains(node) || serving.contains(node)
             });
             Writers::keep_recipients(&mut nodes, |node| self.is_writer(&replica, *node));
-            let rank = |node: &NodeId| {
-                (
-                    !receiving.contains(node),
-                    !serving.contains(node),
-                    *node != me,
-                )
-            };
+            let rank =
+                |node: &NodeId| (!receiving.contains(node), !serving.contains(node), *node != me);
             match nodes.into_iter().min_by_key(rank) {
                 Some(node) => Ok((node != me).then_some(node)),
                 None => bail!("no reachable node of {} has a replica of `{name}`", route.near()),

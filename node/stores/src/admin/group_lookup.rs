@@ -61,7 +61,11 @@ impl StoreAdmin {
         self.replicas_at(sites, selectors).await
     }
 
-    async fn replicas_at(&self, sites: BTreeMap<StoreInstance, BTreeSet<NodeId>>, selectors: &[LabelSelector]) -> FoundReplicas {
+    async fn replicas_at(
+        &self,
+        sites: BTreeMap<StoreInstance, BTreeSet<NodeId>>,
+        selectors: &[LabelSelector],
+    ) -> FoundReplicas {
         let asked: Vec<_> = sites
             .into_iter()
             .map(|(instance, nodes)| self.replicas_among(instance, nodes, selectors))

@@ -27,7 +27,11 @@ const MAX_TRIED: usize = 8;
 impl StoreAdmin {
     /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes
     /// that may hold it or that its next `on` selects, except those of version 0.1.
-    pub async fn find_home(&self, store: &ComponentId, on: Option<&LabelSelector>) -> Option<NodeId> {
+    pub async fn find_home(
+        &self,
+        store: &ComponentId,
+        on: Option<&LabelSelector>,
+    ) -> Option<NodeId> {
         if let Some(home) = self.knows_home(store).await.ok().flatten() {
             // The store may have moved again, and its previous home knows where.
             let is_there = home != self.state.id() && answers_transfers(&self.state, home);
@@ -42,7 +46,9 @@ impl StoreAdmin {
         let answers = client.call_many(others, &Transfer::Home, ANSWER_TIMEOUT).await;
         let instance = StoreInstance { store: store.clone(), site: None };
         let homes = answers.into_iter().filter_map(|(node, answer)| match answer {
-            Ok(Answer::Home(Some(home))) if self.is_believed(node, &instance, on) => Some((home == node, home)),
+            Ok(Answer::Home(Some(home))) if self.is_believed(node, &instance, on) => {
+                Some((home == node, home))
+            }
             _ => None,
         });
         // Prefer the answer of the home itself.

@@ -11,7 +11,9 @@ use wattle_contracts::consensus::Lineage;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{RecordKey, StoreEpochs, StoreEvent, StoreEventKind, StoreInstance};
 use wattle_contracts::wire;
-use wattle_mesh_core::stores::{DeclaredPlace, EpochDirectory, Histories, declaration, next_record};
+use wattle_mesh_core::stores::{
+    DeclaredPlace, EpochDirectory, Histories, declaration, next_record,
+};
 use wattle_mesh_net::Mesh;
 use wattle_node_storage::state::KeptCopy;
 

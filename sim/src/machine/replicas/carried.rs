@@ -49,7 +49,8 @@ impl Machine {
         for store in self.crossing_stores(peer) {
             let Some(data) = cx.disk.stores().merging(&store, false) else { continue };
             let own = data.summary().vector;
-            let theirs = their_vector(exchange, &store.to_string(), |node| self.is_writer(&store, node));
+            let theirs =
+                their_vector(exchange, &store.to_string(), |node| self.is_writer(&store, node));
             let is_known = theirs.as_ref().is_some_and(|theirs| theirs.includes(&own));
             if !is_known
                 && self.is_writer(&store, self.me)
