@@ -72,7 +72,11 @@ impl Harden {
         let Hardening { central, stop_after, .. } = &plan.settings;
         let outcome =
             json!({ "central": central, "stop_after": stop_after, "changed": is_changed });
-        let text = format!("the mesh is hardened; {}\n", plan.summary());
+        let mut text = format!("the mesh is hardened; {}\n", plan.summary());
+        if plan.roster.hardening.is_none() {
+            text +=
+                "back up the central nodes again: an earlier backup starts without these checks\n";
+        }
         print_outcome(self.node.json, &outcome, &text)
     }
 }
