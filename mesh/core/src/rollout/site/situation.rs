@@ -159,8 +159,12 @@ impl<'a> Situation<'a> {
         let Some(running) = self.running() else {
             // With nothing to roll back to, the unit takes the version that the others run.
             let is_marked = |fact| self.verdicts.is_marked(&self.app.name, fact, &newest.id);
-            let is_abandoned =
-                (is_marked(Fact::Failed) || is_marked(Fact::Abandoned)) && !is_marked(Fact::Proven);
+            // One site could feign a failure, so in a hardened mesh only the gate holds a version back.
+            let is_abandoned = if self.verdicts.hardening().is_some() {
+                matches!(gate, SiteGate::Closed(..))
+            } else {
+                (is_marked(Fact::Failed) || is_marked(Fact::Abandoned)) && !is_marked(Fact::Proven)
+            };
             let takes_newest = if update.previous.components.is_empty() {
                 is_admitted || *gate != SiteGate::Confined
             } else {

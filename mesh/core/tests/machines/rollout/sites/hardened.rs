@@ -11,7 +11,10 @@ const LIAR: usize = 6;
 
 /// A chain that runs version 1, and in which two sites stop an update.
 fn hardened(seed: u64, first: LabelSelector) -> Chain {
-    let mut mesh = running(seed, first);
+    harden(running(seed, first))
+}
+
+fn harden(mut mesh: Chain) -> Chain {
     let members = mesh.nodes.iter().enumerate().map(|(at, node)| (id(at), node.labels.clone()));
     let rights = crate::reports::rights(&crate::reports::hardened(members, 2));
     for number in 0..CELLS.len() {
@@ -88,4 +91,34 @@ fn enough_sites_halt_an_update_until_it_is_applied_again() {
         mesh.deploy(version(3, has_sites), ALL, 40);
         assert_eq!(mesh.versions(), [3, 1, 1, 3, 3, 3, 3]);
     }
+}
+
+#[test]
+fn only_a_pilot_or_enough_sites_keep_a_new_one_from_the_newest_version() {
+    let tills: LabelSelector = [("role".into(), "till".into())].into();
+    for (pilots, failing, expected) in [(ALL, &[1][..], 2), (ALL, &[1, 3], 1), (&tills, &[1], 1)] {
+        let mut mesh = harden(Chain::new(4, pilots.clone()));
+        [5, 6].into_iter().for_each(|till| mesh.stop(till));
+        mesh.deploy(chain(1, 1), ALL, 10);
+
+        // No site proves it.
+        mesh.cut.extend((!failing.contains(&3)).then_some("south"));
+        failing.iter().for_each(|till| _ = mesh.nodes[*till].refuses.insert(2));
+        mesh.deploy(chain(2, 1), ALL, 30);
+
+        mesh.start(5);
+        mesh.run(30);
+        assert_eq!(mesh.nodes[5].tried.first(), Some(&expected));
+    }
+}
+
+#[test]
+fn a_pilot_keeps_the_reason_of_its_failure_from_the_other_sites() {
+    let mut mesh = hardened(1, cell("north"));
+    mesh.nodes[1].refuses.insert(2);
+    mesh.deploy(chain(2, 1), ALL, 30);
+
+    let heard = format!("{:?}", mesh.pilot_reports(LIAR));
+    assert!(heard.contains("at a central site") && !heard.contains("no room"), "{heard}");
+    assert!(format!("{:?}", mesh.state("north")).contains("no room"));
 }
