@@ -277,6 +277,9 @@ pub enum AuditEvent {
 }
 
 impl AuditEvent {
+    /// The values of the field `what`.
+    pub const KINDS: &[&str] = &["started", "stopped", "admitted", "refused", "cut-off", "refused-by-peer", "record-taken", "window-overridden", "record-lost", "record-refused", "component-started", "component-stopped", "component-forbidden", "component-failed", "api-used", "api-refused", "call-denied", "outbox-changed", "secret-used", "secret-handed-over", "store-accessed", "bundle-packed", "bundle-taken", "bundle-refused", "witnessed", "witness-failed", "checkpoint", "repeated", "lost", "dropped", "damaged"];
+
     /// The deduplication key of an event that a peer or caller can trigger at will, based on its
     /// origin and target. Returns `None` for all other events.
     pub fn provoked_by(&self) -> Option<String> {
@@ -332,5 +335,17 @@ impl AuditEvent {
     /// Whether an API request makes no lasting change. These are calls and messages, which can be very frequent.
     fn is_transient(request: &str) -> bool {
         matches!(request, "POST /v1/calls" | "POST /v1/messages") || request.starts_with("call ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_is_listed() {
+        let error = serde_json::from_str::<AuditEvent>(r#"{"what":"?"}"#).unwrap_err().to_string();
+        let expected: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+        assert_eq!(expected, AuditEvent::KINDS);
     }
 }

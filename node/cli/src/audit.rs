@@ -1,6 +1,9 @@
 //! `wattle access audit`: the log of a node's admissions, refusals, changes and runs. It is read from the data folder,
 //! whether or not the node is running.
 
+mod names;
+mod query;
+
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -16,7 +19,8 @@ use wattle_contracts::id::NodeId;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::audit::{AuditCopy, AuditLine, AuditReport, Folder, cross_check};
 
-use super::output::{print, print_json, rfc3339};
+use self::query::Query;
+use super::output::{print, print_json};
 use super::site::SiteArgs;
 
 #[derive(Subcommand)]
@@ -44,16 +48,30 @@ struct Data {
     data: PathBuf,
     #[command(flatten)]
     site: SiteArgs,
-    /// With --site, only the log of the node with this id, or short id.
-    #[arg(long, value_name = "ID", requires = "SiteArgs")]
+    /// With --site, only the log of the node with this name, id or short id.
+    #[arg(long, value_name = "NODE", requires = "SiteArgs")]
     of: Option<String>,
 }
 
+/// The log of one node.
+struct Log {
+    /// The node, if this is the office's copy.
+    node: Option<NodeId>,
+    /// The contradicted copies, and then the present log.
+    folders: Vec<Folder>,
+}
+
+impl Log {
+    fn latest(&self) -> Result<&Folder> {
+        self.folders.last().context("the copy of the log was moved away")
+    }
+}
+
 impl Data {
-    /// The selected logs, at least one. A copy comes with its node.
-    fn logs(&self) -> Result<Vec<(Option<NodeId>, Folder)>> {
+    /// The selected logs, at least one.
+    async fn logs(&self) -> Result<Vec<Log>> {
         let Some(cell) = &self.site.cell()? else {
-            return Ok(vec![(None, Folder::new(DataDir::audit_of(&self.data)))]);
+            return Ok(vec![Log { node: None, folders: vec![Folder::new(DataDir::audit_of(&self.data))] }]);
         };
         let site = DataDir::audit_copies_of(&self.data, cell);
         let all = AuditCopy::nodes_in(&site)?;
@@ -63,17 +81,24 @@ impl Data {
              its first bundle those of an offline one",
             self.data.display()
         );
-        let is_selected =
-            |node: &&NodeId| self.of.as_ref().is_none_or(|of| node.to_string().ends_with(of));
+
+        // An id comes first, or a node could take another's for its name.
+        let is_id = |of: &str| all.iter().any(|node| node.short() == of || node.to_string() == of);
+        let named = names::ids_of(&self.data, self.of.as_deref().filter(|of| !is_id(of))).await;
+        let is_selected = |node: &&NodeId| {
+            let id = node.to_string();
+            if named.is_empty() { self.of.as_ref().is_none_or(|of| id.ends_with(of)) } else { named.contains(&id) }
+        };
         let logs: Vec<_> = all
             .iter()
             .filter(is_selected)
-            .map(|node| (Some(*node), AuditCopy::folder(&site, *node)))
+            .map(|node| Log { node: Some(*node), folders: AuditCopy::folders(&site, *node) })
+.filter(|log| !log.folders.is_empty())
             .collect();
         ensure!(
             !logs.is_empty(),
-            "--of names none of the logs of {cell}: {}",
-            listed(all.into_iter())
+            "--of names none of the logs of {cell}: {}; {}",
+            listed(all.into_iter()), names::LIMIT
         );
         Ok(logs)
     }
@@ -96,30 +121,6 @@ pub(super) struct Verify {
 }
 
 #[derive(Args)]
-pub(super) struct Query {
-    /// Only entries of this kind, such as `refused`. Repeatable.
-    #[arg(long, value_name = "NAME")]
-    what: Vec<String>,
-    /// Only entries that contain this text, such as a node, an app or a key.
-    #[arg(long, value_name = "TEXT")]
-    about: Option<String>,
-    /// Only entries since this time: an age such as `2h` or `7d`, or a timestamp such as 2026-01-31T12:00:00Z.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
-    since: Option<u64>,
-    /// Only entries before this time.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
-    until: Option<u64>,
-    /// Number of most recent entries to show.
-    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100)]
-    last: usize,
-    #[command(flatten)]
-    data: Data,
-    /// Print JSON, one entry per line.
-    #[arg(long)]
-    json: bool,
-}
-
-#[derive(Args)]
 pub(super) struct Export {
     /// Start at this time: an age such as `2h` or `7d`, or a timestamp such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = moment)]
@@ -132,11 +133,11 @@ pub(super) struct Export {
 }
 
 impl AuditVerb {
-    pub(super) fn run(self) -> Result<ExitCode> {
+    pub(super) async fn run(self) -> Result<ExitCode> {
         match self {
-            AuditVerb::Verify(verb) => verb.run(),
-            AuditVerb::Query(verb) => verb.run(),
-            AuditVerb::Export(verb) => verb.run(),
+            AuditVerb::Verify(verb) => verb.run().await,
+            AuditVerb::Query(verb) => verb.run().await,
+            AuditVerb::Export(verb) => verb.run().await,
         }
     }
 }
@@ -149,17 +150,18 @@ struct Verdict {
     last: u64,
     hash: String,
     signatures: u64,
+    signed_through: u64,
     problems: Vec<String>,
     more_problems: u64,
 }
 
 impl Verify {
-    fn run(self) -> Result<ExitCode> {
+    async fn run(self) -> Result<ExitCode> {
         let keep = |_: AuditLine<'_>| Ok(());
         let mut reports = Vec::new();
         if self.files.is_empty() {
-            for (_, folder) in self.data.logs()? {
-                reports.push(AuditReport::of_folder(&folder, keep)?);
+            for log in self.data.logs().await? {
+                reports.push(AuditReport::of_folder(log.latest()?, keep)?);
             }
         } else {
             for file in &self.files {
@@ -176,6 +178,7 @@ impl Verify {
                 last: report.last.number,
                 hash: report.last.hash.to_string(),
                 signatures: report.checkpoints,
+signed_through: report.signed_through,
                 problems: report.problems,
                 more_problems: report.more,
             })
@@ -197,14 +200,15 @@ impl Verify {
 }
 
 fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
-    let Verdict { node, first, last, hash, signatures, problems, more_problems } = verdict;
+    let Verdict { node, first, last, hash, signatures, problems, more_problems, .. } = verdict;
     let mut text = format!(
-        "{node}: entries {first} to {last}, {signatures} signatures; the last one is {hash}\n"
+        "{node}: entries {first} to {last}, {signatures} checkpoints; the last one is {hash}\n"
     );
-    if problems.is_empty() && is_copy && *first > 1 {
-        text.push_str("  intact, but not whole: the earlier entries are on another node of the office, were pruned, or have not arrived\n")
-    } else if problems.is_empty() {
-        text.push_str("  whole\n")
+    if problems.is_empty() {
+        text.push_str(&format!("  {}\n", proven(verdict)));
+        if is_copy && *first > 1 {
+            text.push_str("  not whole: the earlier entries are on another node of the office, were pruned, or have not arrived\n");
+        }
     } else {
         problems.iter().for_each(|problem| text.push_str(&format!("  {problem}\n")))
     }
@@ -212,6 +216,18 @@ fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
         text.push_str(&format!("  and {more_problems} more\n"));
     }
     text
+}
+
+/// What the signatures prove of a log without problems.
+fn proven(verdict: &Verdict) -> String {
+    let state = if verdict.first > 1 { "intact" } else { "whole" };
+    match verdict.signed_through {
+        0 => "NOT SIGNED: the hashes match, but anybody could have written these entries".into(),
+        signed if signed < verdict.last => {
+            format!("{state} and signed by its node up to entry {signed}; of the later ones, only the hashes match")
+        }
+        _ => format!("{state}, and signed by its node"),
+    }
 }
 
 /// The last `count` entries that match `wants` in a data folder's log, and whether the log is intact.
@@ -241,64 +257,17 @@ fn last_in(
     Ok((last, report.is_good()))
 }
 
-/// An entry, and the node of its log if that is a copy.
-#[derive(Serialize)]
-struct LogEntry {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    log: Option<NodeId>,
-    #[serde(flatten)]
-    entry: Entry,
-}
-
-impl Query {
-    fn run(self) -> Result<ExitCode> {
-        let wants = |line: &str, entry: &Entry| self.wants(line, entry);
-        let (logs, mut last, mut is_whole) = (self.data.logs()?, Vec::new(), true);
-        for (log, folder) in &logs {
-            let (entries, is_good) = last_in(folder, self.last, wants)?;
-            last.extend(entries.into_iter().map(|entry| LogEntry { log: *log, entry }));
-            is_whole &= is_good;
-        }
-        if logs.len() > 1 {
-            last.sort_by_key(|one| one.entry.at);
-        }
-        for one @ LogEntry { log, entry } in last.iter().skip(last.len().saturating_sub(self.last))
-        {
-            let line = if self.json {
-                serde_json::to_string(one)?
-            } else {
-                let details = entry.event.iter().filter(|(name, _)| *name != "what");
-                let details: Vec<String> = details.map(|(k, v)| format!("{k}={v}")).collect();
-                let (at, what) = (rfc3339(entry.at), entry.what());
-                let log = log.map(|node| node.short() + " ").unwrap_or_default();
-                format!("{log}{:>7}  {at}  {what:18} {}", entry.n, details.join(" "))
-            };
-            print(&(line + "\n"))?;
-        }
-        if !is_whole {
-            eprintln!("wattle: this log is not intact: see `wattle access audit verify`");
-            return Ok(ExitCode::FAILURE);
-        }
-        Ok(ExitCode::SUCCESS)
-    }
-
-    fn wants(&self, line: &str, entry: &Entry) -> bool {
-        (self.what.is_empty() || self.what.iter().any(|what| what == entry.what()))
-            && self.about.as_ref().is_none_or(|text| line.contains(text.as_str()))
-            && self.since.is_none_or(|since| entry.at >= since)
-            && self.until.is_none_or(|until| entry.at < until)
-    }
-}
-
 impl Export {
-    fn run(self) -> Result<ExitCode> {
-        let logs = self.data.logs()?;
-        let [(_, folder)] = logs.as_slice() else {
+    async fn run(self) -> Result<ExitCode> {
+        let logs = self.data.logs().await?;
+        let [log] = logs.as_slice() else {
             bail!(
                 "an export has one log: choose it with --of: {}",
-                listed(logs.iter().filter_map(|(node, _)| *node))
+                listed(logs.iter().filter_map(|log| log.node))
             );
         };
+        let folder = log.latest()?;
+
         // A damaged log is exported too: it is evidence.
         let mut out: Box<dyn Write> = match &self.out {
             Some(path) => {
@@ -350,6 +319,16 @@ pub(super) fn moment(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_log_is_called_whole_only_as_far_as_it_is_signed() {
+        let text = |signed_through| {
+            proven(&Verdict { node: NodeId::from_bytes([1; 32]), first: 1, last: 9, hash: String::new(), signatures: 0, signed_through, problems: Vec::new(), more_problems: 0 })
+        };
+        assert!(text(0).starts_with("NOT SIGNED"));
+        assert!(text(4).contains("up to entry 4"));
+        assert_eq!(text(9), "whole, and signed by its node");
+    }
 
     #[test]
     fn a_moment_is_a_date_or_a_time_ago() {

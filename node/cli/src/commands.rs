@@ -269,7 +269,7 @@ impl AccessVerb {
             Self::Key(verb) => done(verb.run()),
             Self::Token(verb) => done(verb.run()),
             Self::Revoke(verb) => done(verb.run().await),
-            Self::Audit(verb) => verb.run(),
+            Self::Audit(verb) => verb.run().await,
         }
     }
 }

@@ -169,6 +169,10 @@ async fn data_needs_a_right_on_the_socket_and_an_invitation_is_enough_on_a_lapto
     node.written("api-used", |it| it["request"] == "POST /v1/messages" && it["from"] == "socket")
         .await;
 
+    let refusals = node.verb("audit query --what refused --about vera".split(' ')).await.ok();
+    assert!(refusals.contains("api-refused") && !refusals.contains(other.public()), "{refusals}");
+    assert_refused(node.verb(["audit", "query", "--what", "refusal"]).await, "api-refused");
+
     office.as_admin(&format!("revoke {}", ann["key"].as_str().unwrap())).await.ok();
     assert_refused(office.on_laptop("ann", "status").await, "not an operator");
     node.verb(["leave"]).await.ok();

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use wattle_contracts::audit::{AuditEvent, Chain, Entry, Head, Header};
+use wattle_contracts::audit::{AuditEvent, Chain, Entry, Head, Header, MAX_ENTRY_BYTES};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::key::Signature;
 use wattle_node_local::data_dir::replace_file;
@@ -19,8 +19,11 @@ use super::files::{Folder, SignedHead, first_of};
 use super::keep::MAX_FILE_BYTES;
 use super::segment::{Segment, SegmentLine, advance};
 
-/// Maximum number of contradicted copies of one log. Beyond it, the newest is replaced.
-const MAX_SET_ASIDE: usize = 3;
+/// Maximum number of contradicted copies of one log. Beyond it the log waits, since any of them may be the true one.
+pub(super) const MAX_SET_ASIDE: usize = 8;
+
+/// The least space that a file takes on disk, in bytes.
+const BLOCK_BYTES: u64 = 4 << 10;
 
 /// Maximum number of findings of each kind in one arrival.
 const MAX_FINDINGS: usize = 10;
@@ -56,18 +59,25 @@ pub struct AuditArrival {
 }
 
 impl AuditCopy {
-    /// The nodes whose logs have copies in the folder `site`.
+    /// The nodes whose logs have copies in the folder `site`, even if only contradicted ones.
     pub fn nodes_in(site: &Path) -> Result<BTreeSet<NodeId>> {
         let listed = match fs::read_dir(site) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
             listed => listed.with_context(|| format!("can't read {}", site.display()))?,
         };
-        Ok(listed.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect())
+        Ok(listed.filter_map(|entry| entry.ok()?.path().file_stem()?.to_str()?.parse().ok()).collect())
     }
 
     /// The folder of the copy of the log of `node`.
     pub fn folder(site: &Path, node: NodeId) -> Folder {
         Folder::of_copy(site.join(node.to_string()))
+    }
+
+    /// The existing copies of the log of `node`: the contradicted ones, and then the present one.
+    pub fn folders(site: &Path, node: NodeId) -> Vec<Folder> {
+        let present = Self::folder(site, node);
+        let all = set_aside_places(&present).map(Folder::of_copy).chain([present.clone()]);
+        all.filter(|folder| folder.path().exists()).collect()
     }
 
     /// Opens the copy of the log of `node`, which may be empty.
@@ -89,6 +99,11 @@ impl AuditCopy {
         Ok(self.load(u64::MAX)?.map(|segment| segment.end()))
     }
 
+    /// The number of entries that were added since it was opened.
+    pub fn added(&self) -> u64 {
+        self.arrival.entries
+    }
+
     /// Verifies an excerpt, and adds the entries that are new.
     pub fn add(&mut self, excerpt: Excerpt) -> Result<()> {
         match excerpt {
@@ -106,7 +121,7 @@ impl AuditCopy {
                     note(&mut self.arrival.failures, "it starts as another node's log".into());
                 }
                 let mut chain = Chain::after(after);
-                lines.into_iter().try_for_each(|line| self.add_line(&mut chain, line))
+                lines.iter().try_for_each(|line| self.add_line(&mut chain, readable(line)))
             }
             Excerpt::Signed(head, signature) => self.add_signature(head, signature),
         }
@@ -117,7 +132,7 @@ impl AuditCopy {
         self.save()?;
         let mut size = 0;
         for (newer, path) in self.folder.files()?.iter().rev().enumerate() {
-            size += fs::metadata(path)?.len();
+            size += fs::metadata(path)?.len().max(BLOCK_BYTES);
             if size > limit && newer > 0 {
                 fs::remove_file(path)?;
             }
@@ -222,12 +237,14 @@ impl AuditCopy {
 
     fn set_aside(&mut self, why: &str) -> Result<()> {
         self.save()?;
-        let mut places = set_aside_places(&self.folder);
-        let last = places.next_back().unwrap_or_default();
-        let to = places.find(|place| !place.exists()).unwrap_or(last);
-        if to.exists() {
-            fs::remove_dir_all(&to)?;
-        }
+        let free = set_aside_places(&self.folder).find(|place| !place.exists());
+        let to = free.with_context(|| {
+            format!(
+                "the log has contradicted {MAX_SET_ASIDE} copies already: at the office, move {}.contradicted-* away",
+                self.folder.path().display()
+            )
+        })?;
+
         fs::rename(self.folder.path(), &to)?;
         (self.files, self.open) = (BTreeSet::new(), None);
         note(&mut self.arrival.failures, format!("{why}; the earlier copy is in {}", to.display()));
@@ -261,8 +278,14 @@ impl AuditCopy {
 }
 
 /// The folders for the contradicted copies of a log.
-pub(super) fn set_aside_places(copy: &Folder) -> impl DoubleEndedIterator<Item = PathBuf> {
+pub(super) fn set_aside_places(copy: &Folder) -> impl Iterator<Item = PathBuf> {
     (1..=MAX_SET_ASIDE).map(|number| copy.path().with_extension(format!("contradicted-{number}")))
+}
+
+/// A received line in a form that can't keep a reader from the other lines. A node's real entries stay as they are.
+fn readable(line: &str) -> String {
+    let kept = line.trim_start_matches('#').char_indices().take_while(|(at, _)| *at < MAX_ENTRY_BYTES);
+    kept.map(|(_, letter)| if letter == '\n' { ' ' } else { letter }).collect()
 }
 
 fn note(findings: &mut Vec<String>, finding: String) {

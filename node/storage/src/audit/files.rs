@@ -56,7 +56,8 @@ impl Folder {
         self.path.join(format!("{first:020}.log"))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// Its path.
+    pub fn path(&self) -> &Path {
         &self.path
     }
 

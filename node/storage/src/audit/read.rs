@@ -11,7 +11,7 @@ use wattle_contracts::audit::{
 };
 use wattle_contracts::id::{Digest, NodeId};
 
-use super::copy::set_aside_places;
+use super::copy::{MAX_SET_ASIDE, set_aside_places};
 use super::files::Folder;
 
 /// Maximum number of listed problems per log. Further ones are only counted.
@@ -28,6 +28,8 @@ pub struct AuditReport {
     pub last: Head,
     /// The number of the node's signatures in the log. All are valid unless a problem says otherwise.
     pub checkpoints: u64,
+    /// The last entry that a valid signature covers; 0 if none does.
+    pub signed_through: u64,
     /// The problems that were found.
     pub problems: Vec<String>,
     /// The number of further problems that are not listed.
@@ -65,6 +67,11 @@ impl AuditReport {
                     "the log was rewritten, or its node was restored: it contradicts the earlier copy in {}; \
                      move that folder away once you know why",
                     earlier.display()
+                ));
+            }
+            if set_aside_places(folder).all(|place| place.exists()) {
+                report.problem(format!(
+                    "only {MAX_SET_ASIDE} such copies are kept: if the log has started anew once more, it waits at its site"
                 ));
             }
         } else {
@@ -130,6 +137,14 @@ impl AuditReport {
             ));
         } else if number >= self.first && self.hashes.get(&number) != Some(&said.hash) {
             self.problem(format!("entry {number} differs from the one that its node signed"));
+        } else {
+            self.note_signed(number);
+        }
+    }
+
+    fn note_signed(&mut self, number: u64) {
+        if number >= self.first {
+            self.signed_through = self.signed_through.max(number);
         }
     }
 
@@ -149,14 +164,16 @@ impl AuditReport {
         match entry.event() {
             Some(AuditEvent::Checkpoint { signature }) => {
                 self.checkpoints += 1;
-                if !before.is_signed(self.node, &signature) {
+                if before.is_signed(self.node, &signature) {
+self.note_signed(before.number);
+} else {
                     self.problem(format!("the signature in entry {} is not the node's", entry.n));
                 }
             }
             Some(AuditEvent::Witnessed { node, number, hash }) => {
                 self.witnessed.push((entry.n, node, Head { number, hash }));
             }
-            Some(AuditEvent::Dropped { through, .. }) if through + 1 >= self.first => {
+            Some(AuditEvent::Dropped { through, .. }) if through.saturating_add(1) >= self.first => {
                 self.is_accounted = true;
             }
             _ => {}
@@ -212,9 +229,10 @@ fn begin(header: Header, name: &str, reading: &mut Option<(AuditReport, Chain)>)
     let Some((report, chain)) = reading else {
         let mut report = AuditReport {
             node,
-            first: after.number + 1,
+            first: after.number.saturating_add(1),
             last: after,
             checkpoints: 0,
+signed_through: 0,
             problems: Vec::new(),
             more: 0,
             hashes: BTreeMap::new(),
@@ -230,11 +248,11 @@ fn begin(header: Header, name: &str, reading: &mut Option<(AuditReport, Chain)>)
     if report.node != node {
         report.problem(format!("{name}: it belongs to the log of another node, {node}"));
     } else if chain.head() != after {
-        let (ends, begins) = (chain.head().number, after.number + 1);
-        let problem = if ends + 1 == begins {
+        let (ends, begins) = (chain.head().number, after.number.saturating_add(1));
+        let problem = if ends.saturating_add(1) == begins {
             format!("{name}: it does not continue the hash chain of the previous file")
         } else {
-            format!("{name}: it begins with entry {begins}, expected entry {}", ends + 1)
+            format!("{name}: it begins with entry {begins}, expected entry {}", ends.saturating_add(1))
         };
         report.problem(problem);
     }

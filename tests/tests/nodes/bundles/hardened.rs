@@ -69,7 +69,7 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
     let sites = mesh.write("sites.csv", "site,motto\nnorth,value-of-north\nship,value-of-ship\n");
     at_office(&["site", "import", sites.to_str().unwrap(), "--yes"]).await.ok();
     let invite = mesh.invite(["--labels", "cell=north,role=till,name=north"]).await;
-    let north = mesh.node("north").invited(&invite.token).start().await;
+    let north = mesh.node("north").args(["--name", "north"]).invited(&invite.token).start().await;
     office.sees(&[&north], PATIENCE).await;
     for site in ["north", "ship"] {
         let file = mesh.write("secret.txt", format!("secret-of-{site}"));
@@ -111,6 +111,7 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
         prints(&format!("sale-of-{site}"), async || at_office(&all).await).await;
         prints("whole", async || office.verb(["audit", "verify", "--cell", site]).await).await;
     }
+    assert!(office.verb(["audit", "verify", "--cell", "north", "--of", "north"]).await.ok().contains(north.id()));
     at_office(&["bundle", "online", "north"]).await.ok();
     prints("packed", async || bundle(&north, "pack", &stick, &[]).await).await;
 

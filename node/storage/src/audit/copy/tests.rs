@@ -68,11 +68,13 @@ fn a_copy_grows_by_cut_and_repeated_excerpts_within_its_limit() {
     let all = logs.lacking();
     assert_eq!(logs.take(&all[..3]), clean(3));
     assert!(logs.report().is_good());
+    assert_eq!(logs.report().signed_through, 0);
     assert_eq!(logs.take(&logs.lacking()), clean(107));
     assert_eq!(logs.take(&all), clean(0));
     assert_eq!(logs.lacking(), []);
     let report = logs.report();
     assert_eq!((report.first, report.last.number, report.problems), (1, 110, vec![]));
+    assert_eq!(report.signed_through, 110);
 
     logs.copy().finish(1 << 20).unwrap();
     let report = logs.report();
@@ -166,4 +168,42 @@ fn lines_with_false_numbers_do_not_erase_what_has_arrived() {
 
     let evidence = Folder::new(set_aside_places(&logs.copy().folder).next().unwrap());
     assert!(fs::read_to_string(evidence.file(1)).unwrap().contains("the theft"));
+}
+
+#[test]
+fn a_log_that_keeps_starting_anew_waits_and_replaces_no_copy() {
+    let logs = Logs::new();
+    for round in 0..=MAX_SET_ASIDE {
+        logs.write(1, 1, &format!("round {round}"));
+        logs.take(&logs.lacking());
+        fs::remove_dir_all(logs.log().path()).unwrap();
+    }
+    logs.write(1, 1, "once more");
+    logs.copy().add(logs.lacking().remove(0)).unwrap_err();
+
+    let copies = AuditCopy::folders(logs.root.path(), logs.copy().node);
+    assert_eq!(copies.len(), MAX_SET_ASIDE + 1);
+    for (round, copy) in copies.iter().enumerate() {
+        assert!(fs::read_to_string(copy.file(1)).unwrap().contains(&format!("round {round}")));
+    }
+
+    fs::remove_dir_all(copies[1].path()).unwrap();
+    assert_eq!(logs.take(&logs.lacking()).entries, 2);
+}
+
+#[test]
+fn neither_unreadable_lines_nor_a_withdrawal_hide_a_copy() {
+    let logs = Logs::new();
+    logs.write(1, 2, "the theft");
+    logs.take(&logs.lacking());
+
+    let after = logs.copy().head().unwrap().unwrap();
+    let lines = vec!["#".into(), "a\n#".into(), "é".repeat(2 * MAX_ENTRY_BYTES)];
+    logs.take(&[Excerpt::Entries { after, lines }]);
+    assert_eq!(logs.report().problems.len(), 3);
+
+    logs.take(&[Excerpt::Lacks(after)]);
+    let node = logs.copy().node;
+    assert_eq!(AuditCopy::nodes_in(logs.root.path()).unwrap(), BTreeSet::from([node]));
+    assert_eq!(AuditCopy::folders(logs.root.path(), node).len(), 1);
 }
