@@ -4,4 +4,4 @@ mod delivery;
 mod quota;
 
 pub use delivery::{AuditDelivery, KeeperCandidate, keepers};
-pub use quota::AuditQuota;
+pub use quota::{AuditLimit, AuditQuota};

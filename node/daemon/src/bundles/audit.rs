@@ -5,19 +5,21 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use futures::future;
+use anyhow::Result;
+use futures::{StreamExt as _, future};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use wattle_contracts::audit::{AuditEvent, Head};
 use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::{CellName, NodeId, SiteName};
 use wattle_contracts::wire;
-use wattle_mesh_core::audit::AuditQuota;
+use wattle_mesh_core::audit::{AuditLimit, AuditQuota};
 use wattle_mesh_core::bundles::{Route, Senders};
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::time::Time;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::audit::{Audit, AuditCopy, Excerpt, Folder};
@@ -27,9 +29,6 @@ use super::callers::refused;
 use super::cargo::{Cargo, Frames, Source, Taken, Turn, Work};
 use super::journal::{self, on_disk};
 use super::protocol::internal;
-
-/// Free space below which no log is taken by line, in bytes. The logs then wait at their sites.
-const SPARE_BYTES: u64 = 512 << 20;
 
 /// Audit logs as cargo.
 pub(crate) struct AuditCargo {
@@ -49,6 +48,10 @@ pub(super) struct AuditFrame {
 
 /// The copies to which one section or delivery adds.
 struct Arriving {
+    /// It moves to the blocking thread with the copies, since that thread continues if the caller gives up.
+    quota: OwnedMutexGuard<AuditQuota>,
+    now: Time,
+    data_root: PathBuf,
     folder: PathBuf,
     source: NodeId,
     rights: Arc<Rights>,
@@ -56,6 +59,8 @@ struct Arriving {
     copies: BTreeMap<NodeId, AuditCopy>,
     /// A log in it that is not one of `source`.
     foreign: Option<NodeId>,
+    /// The reason why the rest of a section is not taken.
+    failure: Option<anyhow::Error>,
 }
 
 impl AuditCargo {
@@ -100,57 +105,56 @@ impl AuditCargo {
         }
 
         let site = rights.site_of(from).unwrap_or_else(|| cell.clone());
-        let mut arriving = self.arriving(&site, from, true)?;
+        let mut arriving = self.arriving(&site, from, true).await?;
         if !arriving.is_own(delivery.log) {
             return Err(foreign_log(from, delivery.log));
         }
 
-        // The guard moves to the blocking thread, which continues if the caller gives up.
-        let mut quota = Arc::clone(&self.taking).lock_owned().await;
         let (excerpts, bytes) = delivery.excerpts()?;
-        if !quota.admits(self.state.now(), rights.first(from), bytes) {
-            return Err(refused(
-                "the caller has sent a day's quota of audit entries; the rest waits",
-            ));
-        }
+        let (mut arriving, room) = on_disk(move || arriving.room().map(|room| (arriving, room))).await?;
+        room.map_err(|limit| match limit {
+            AuditLimit::Quota => refused(limit.to_string()),
+            AuditLimit::Disk => internal(limit),
+        })?;
+        arriving.charge(bytes);
 
         let audit = Arc::clone(&self.audit);
-        let root = self.data_dir.root().to_path_buf();
         let name = self.state.desired().site_titles().of(&site);
         on_disk(move || {
-            let disk = rustix::fs::statvfs(&root)?;
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            ensure!(free >= SPARE_BYTES, "its disk is nearly full");
-
             let copy = arriving.copy(delivery.log)?;
             let head = copy.head()?;
             if head != delivery.after || excerpts.is_empty() {
                 return Ok(Receipt { head, is_taken: false });
             }
 
-            excerpts.into_iter().try_for_each(|excerpt| copy.add(excerpt))?;
+            let added = excerpts.into_iter().try_for_each(|excerpt| copy.add(excerpt));
             let head = copy.head()?;
-            for warning in arriving.finish(&audit, &name, |log| quota.witnesses(log))?.warnings {
+            for warning in arriving.finish(&audit, &name, AuditQuota::witnesses)?.warnings {
                 tracing::warn!("{warning}");
             }
-            Ok(Receipt { head, is_taken: true })
+            added.map(|()| Receipt { head, is_taken: true })
         })
         .await
     }
 
-    fn arriving(
+    async fn arriving(
         &self,
         site: &CellName,
         source: NodeId,
         has_line: bool,
     ) -> Result<Arriving, CallError> {
+        let quota = Arc::clone(&self.taking).lock_owned().await;
         Ok(Arriving {
+quota,
+now: self.state.now(),
+data_root: self.data_dir.root().to_path_buf(),
             folder: self.copies(site),
             source,
             rights: self.state.mesh_started()?.rights(),
             has_line,
             copies: BTreeMap::new(),
             foreign: None,
+failure: None,
         })
     }
 
@@ -217,15 +221,14 @@ impl Cargo for AuditCargo {
     fn take<'a>(&'a self, turn: &'a Turn, section: &'a Section, frames: Frames) -> Work<'a, Taken> {
         Box::pin(async move {
             journal::check_is_office(turn)?;
-            let _taking = self.taking.lock().await;
             let has_line = !turn.route.declared.line.is_never();
-            let arriving = self.arriving(&turn.route.site, section.node, has_line)?;
-            let arrived = journal::add_frames(arriving, frames, Arriving::add).await?;
+            let arriving = self.arriving(&turn.route.site, section.node, has_line).await?;
+            let arrived = arriving.add_frames(frames).await?;
 
             let refusal = arrived.foreign.map(|log| foreign_log(section.node, log));
             let audit = Arc::clone(&self.audit);
             let site = self.state.desired().site_titles().of(&turn.route.site);
-            let finish = move || arrived.finish(&audit, &site, |_| true).inspect(|_| audit.sync());
+            let finish = move || arrived.finish(&audit, &site, |_, _| true).inspect(|_| audit.sync());
             let taken = on_disk(finish).await?;
             refusal.map_or(Ok(taken), Err)
         })
@@ -233,13 +236,59 @@ impl Cargo for AuditCargo {
 }
 
 impl Arriving {
+    /// Adds the frames up to the first failure. What they have changed by then must still be saved and reported.
+    async fn add_frames(mut self, mut frames: Frames) -> Result<Self, CallError> {
+        while let Some(frame) = frames.next().await {
+            match frame {
+                Ok(_) if self.failure.is_some() => {}
+                Ok(frame) => {
+                    self = on_disk(move || {
+                        self.failure = self.add(&frame.bytes).err();
+                        Ok(self)
+                    })
+                    .await?;
+                }
+                Err(error) => {
+                    self.failure = Some(error.into());
+                    break;
+                }
+            }
+        }
+        Ok(self)
+    }
+
     fn add(&mut self, frame: &[u8]) -> Result<()> {
         let AuditFrame { node, excerpt } = wire::decode(frame)?;
         if !self.is_own(node) {
             self.foreign = Some(node);
             return Ok(());
         }
-        self.copy(node)?.add(excerpt)
+        self.room()??;
+
+        let copy = self.copy(node)?;
+        let before = copy.added();
+        let outcome = copy.add(excerpt);
+        // Repeats are free, or a one-way bundle would never get past the entries that have arrived.
+        if copy.added() > before {
+            self.charge(frame.len());
+        }
+        outcome
+    }
+
+    /// Whether the quota and the disk allow more. It blocks.
+    fn room(&mut self) -> Result<Result<(), AuditLimit>> {
+        let disk = rustix::fs::statvfs(&self.data_root)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+
+        let logs = self.rights.before(self.source).map(|(former, _)| former).chain([self.source]);
+        let copies = logs.flat_map(|log| AuditCopy::folders(&self.folder, log));
+        let changed = copies.filter_map(|copy| copy.path().metadata().ok()?.modified().ok()).max();
+        let silence = changed.map_or(Duration::MAX, |at| at.elapsed().unwrap_or_default());
+        Ok(self.quota.check(self.now, self.rights.first(self.source), silence, free))
+    }
+
+    fn charge(&mut self, bytes: usize) {
+        self.quota.charge(self.rights.first(self.source), bytes);
     }
 
     fn is_own(&self, log: NodeId) -> bool {
@@ -257,12 +306,16 @@ impl Arriving {
 
     /// Saves the copies. Records their failures in this node's log, and the new heads of those that it `witnesses`.
     fn finish(
-        self,
+        mut self,
         audit: &Audit,
         site: &SiteName,
-        mut witnesses: impl FnMut(NodeId) -> bool,
+        witnesses: fn(&mut AuditQuota, NodeId) -> bool,
     ) -> Result<Taken> {
         let mut taken = Taken::default();
+        if let Some(why) = &self.failure {
+            taken.failures.push(format!("the rest of the audit log of {}: {why:#}", self.source.short()));
+        }
+
         for (node, mut copy) in self.copies {
             let head = copy.head()?;
             let arrival = copy.finish(audit.limit())?;
@@ -276,7 +329,7 @@ impl Arriving {
             taken.warnings.extend(arrival.warnings.iter().map(|what| format!("{log}: {what}")));
             taken.items += arrival.entries;
 
-            let head = head.filter(|_| arrival.entries > 0 && witnesses(node));
+            let head = head.filter(|_| arrival.entries > 0 && witnesses(&mut self.quota, node));
             if let Some(Head { number, hash }) = head {
                 audit.note(AuditEvent::Witnessed { node, number, hash });
             }
