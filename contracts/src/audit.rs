@@ -8,7 +8,7 @@ mod chain;
 mod event;
 
 pub use chain::{Broken, Chain, Entry, Header, HeaderError, MAX_ENTRY_BYTES};
-pub use event::AuditEvent;
+pub use event::{AccessOutcome, AuditEvent};
 
 use serde::{Deserialize, Serialize};
 

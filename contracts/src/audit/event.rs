@@ -195,6 +195,9 @@ pub enum AuditEvent {
         part: String,
         /// The key-value operation, or the kinds of the SQL statements.
         operation: String,
+        /// How far it has come; none in an entry of Wattle 0.3.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        outcome: Option<AccessOutcome>,
         /// The operator; none for a user of this node's socket, and in a mesh without operators.
         #[serde(skip_serializing_if = "Option::is_none")]
         operator: Option<OperatorKey>,
@@ -274,6 +277,25 @@ pub enum AuditEvent {
         /// A description of the problem.
         why: String,
     },
+}
+
+/// How far an access to a store has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AccessOutcome {
+    /// The operator has the right, and nothing has happened yet.
+    Requested,
+    /// A restore or an import has written its data.
+    Done,
+    /// A change was refused, or has ended with an error.
+    Failed,
+}
+
+impl AccessOutcome {
+    /// The outcome of a change that has ended.
+    pub fn ended(is_done: bool) -> Self {
+        if is_done { Self::Done } else { Self::Failed }
+    }
 }
 
 impl AuditEvent {

@@ -117,8 +117,17 @@ impl QuestionService {
         ) {
             self.data.await_declaration(&question.target).await;
         }
-        self.authorize(kind, question)?;
+        let data_use = kind.data_use(question)?;
+        self.authorize(kind, question, &data_use)?;
 
+        let answer = self.dispatch(kind, question).await;
+        match data_use {
+            DataUse::ChangeStore(_) | DataUse::TakeOver(..) | DataUse::AnySite => self.data.audit_failure(question, answer),
+            _ => answer,
+        }
+    }
+
+    async fn dispatch(&self, kind: Kind, question: &Question) -> Result<BodyStream, CallError> {
         match kind {
             Kind::Logs => self.answer_logs(question),
             Kind::OfflineLogs => self.log_copies.answer(self.state.mesh_started()?, question).await,
@@ -159,9 +168,8 @@ impl QuestionService {
     }
 
     /// Checks the asker's right, and records the outcome unless something else does.
-    fn authorize(&self, kind: Kind, question: &Question) -> Result<(), CallError> {
-        let data_use = kind.data_use(question)?;
-        let outcome = self.state.authorize(question.requester(), &question.target.app, &data_use);
+    fn authorize(&self, kind: Kind, question: &Question, data_use: &DataUse<'_>) -> Result<(), CallError> {
+        let outcome = self.state.authorize(question.requester(), &question.target.app, data_use);
 
         let request = format!("{} {}", question.name, question.target);
         let from = match question.from {
@@ -169,7 +177,7 @@ impl QuestionService {
             None if question.on_socket => FROM_SOCKET.into(),
             None => "remote API".into(),
         };
-        let is_logged = data_use != DataUse::Status
+        let is_logged = *data_use != DataUse::Status
             && !kind.is_logged_by_service()
             && self.state.mesh_started()?.rights().is_hardened();
 

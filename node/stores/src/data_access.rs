@@ -2,6 +2,7 @@
 
 mod background_drop;
 mod conflicts;
+mod failures;
 mod keyvalue;
 mod office_copy;
 mod past;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep};
-use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::audit::{AccessOutcome, AuditEvent};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_net::BodyStream;
@@ -89,15 +90,25 @@ impl DataAccess {
         part: &str,
         operation: String,
     ) -> Result<(), CallError> {
-        let Question { target, operator, from, .. } = question;
-        if operator.is_some() && !question.on_socket && !self.remote_operators {
+        if question.operator.is_some() && !question.on_socket && !self.remote_operators {
             let why =
                 "this node accepts operators' calls only through its own socket (rule: operator)";
             return Err(CallError::new(ErrorKind::NotAllowed, why));
         }
-        let (store, part, operator, from) = (target.clone(), part.to_owned(), *operator, *from);
-        self.audit.note(AuditEvent::StoreAccessed { store, part, operation, operator, from });
+        self.audit.note(access_event(question, part, operation, AccessOutcome::Requested));
         Ok(())
+    }
+}
+
+/// The audit log's entry for an access to the database or bucket `part`.
+fn access_event(question: &Question, part: &str, operation: impl Into<String>, outcome: AccessOutcome) -> AuditEvent {
+    AuditEvent::StoreAccessed {
+        store: question.target.clone(),
+        part: part.into(),
+        operation: operation.into(),
+        outcome: Some(outcome),
+        operator: question.operator,
+        from: question.from,
     }
 }
 

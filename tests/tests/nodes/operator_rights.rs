@@ -169,6 +169,13 @@ async fn data_needs_a_right_on_the_socket_and_an_invitation_is_enough_on_a_lapto
     node.written("api-used", |it| it["request"] == "POST /v1/messages" && it["from"] == "socket")
         .await;
 
+    let restore = format!("store restore {folder}/prices.backup chain/prices");
+    office.as_admin(&restore).await.refused();
+    node.written("store-accessed", |it| it["operation"] == "restore-store" && it["outcome"] == "failed").await;
+    assert!(node.audit("store-accessed").await.iter().all(|it| it["outcome"] != "done"));
+    office.as_admin(&format!("{restore} --replace")).await.ok();
+    node.written("store-accessed", |it| it["outcome"] == "done").await;
+
     let refusals = node.verb("audit query --what refused --about vera".split(' ')).await.ok();
     assert!(refusals.contains("api-refused") && !refusals.contains(other.public()), "{refusals}");
     assert_refused(node.verb(["audit", "query", "--what", "refusal"]).await, "api-refused");

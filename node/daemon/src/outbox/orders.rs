@@ -44,6 +44,7 @@ impl OutboxAdmin {
             // An order that has failed may have changed some logs.
             let count = done.as_ref().map_or(0, |reply| reply.count);
             if count > 0 || done.is_err() {
+                let change = if done.is_ok() { change } else { format!("{change}, failed") };
                 admin.note(question.operator, &group, change, count);
             }
             done.map(|reply| coverage.around(reply))

@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, anyhow};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::mpsc;
+use wattle_contracts::audit::AccessOutcome;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
@@ -36,7 +37,7 @@ use wattle_node_storage::state::{IMPORT_JOURNAL, KeySnapshot};
 use self::format::{Data, DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
-use super::{DataAccess, backup_response, invalid, response};
+use super::{access_event, DataAccess, backup_response, invalid, response};
 use crate::ProviderAccess;
 use crate::keys::KeyStore;
 use crate::replicas::{DataPlace, LocalReplica};
@@ -193,6 +194,7 @@ impl DataAccess {
             (wants_atomic && self.import_method(&store).is_some()).then_some(DataLine::Atomic);
 
         let access = self.clone();
+        let done = access_event(question, ALL_PARTS, "restore", AccessOutcome::Done);
         // A restore that has begun to write continues if the operator disconnects.
         let task = tokio::spawn(async move {
             match step {
@@ -218,6 +220,7 @@ impl DataAccess {
                     } else {
                         load::load(&store, &uploads, file, replace).boxed().await?
                     };
+                    access.audit.note(done);
                     if let Some(instance) = instance {
                         let event = StoreEventKind::Restored { at: timestamp::now() };
                         let recorded = store.providers.replicas().record(&instance, event).await;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use tokio::time::sleep;
+use wattle_contracts::audit::AccessOutcome;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{MigrationStatus, SqlError, SqlErrorKind, SqlRequest};
@@ -17,7 +18,7 @@ use wattle_node_providers::sql::{Databases, FileImport, RowCounts};
 
 use super::load::{has_rows, tables_of};
 use super::{ALL_PARTS, Contents, ServedStore, lines_of, names_of};
-use crate::data_access::{DataAccess, channel_response, invalid};
+use crate::data_access::{access_event, DataAccess, channel_response, invalid};
 
 impl DataAccess {
     /// Lists the databases that have tables.
@@ -53,7 +54,15 @@ impl DataAccess {
         self.admit(question, &request.database, operation.into())?;
 
         let access = self.clone();
-        Ok(channel_response(lines_of(move |_| async move { access.import(&store, request).await })))
+        let writes = matches!(request.step, ImportStep::Finish { .. });
+        let done = access_event(question, &request.database, operation, AccessOutcome::Done);
+        Ok(channel_response(lines_of(move |_| async move {
+            let line = access.import(&store, request).await?;
+            if writes {
+                access.audit.note(done);
+            }
+            Ok(line)
+        })))
     }
 
     async fn import(

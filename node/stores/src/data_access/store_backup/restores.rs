@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::BoxFuture;
+use wattle_contracts::audit::AccessOutcome;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlErrorKind, SqlReply, SqlStatement, SqlValue};
@@ -37,7 +38,7 @@ pub use self::points::RestorePoints;
 use self::snapshot::Snapshot;
 use super::format::{Data, Writer};
 use super::{ALL_PARTS, Contents, ServedStore, dump, lines_of, load, names_of};
-use crate::data_access::{DataAccess, channel_response, invalid};
+use crate::data_access::{access_event, DataAccess, channel_response, invalid};
 
 /// Maximum length of a reported error, in characters.
 const MAX_ERROR: usize = 400;
@@ -79,8 +80,16 @@ impl DataAccess {
         let writes = matches!(request, PointRequest::Confirm { .. });
         let operation = if writes { "restore, confirm" } else { "restore, preview" };
         self.admit(question, ALL_PARTS, operation.into())?;
+
+        let access = self.clone();
+        let question = question.clone();
         Ok(channel_response(lines_of(move |_| async move {
-            Ok(Some(DataLine::Restore(store.answer(request).await?)))
+            let state = store.answer(request).await?;
+            if writes {
+                let outcome = AccessOutcome::ended(state.is_done());
+                access.audit.note(access_event(&question, ALL_PARTS, operation, outcome));
+            }
+            Ok(Some(DataLine::Restore(state)))
         })))
     }
 

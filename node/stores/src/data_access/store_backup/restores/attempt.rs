@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
-use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::audit::{AccessOutcome, AuditEvent};
 use wattle_contracts::record::{
     RestoreOrder, RestoreReport, RestoreReports, RestoreState, StoreInstance,
 };
@@ -120,17 +120,23 @@ impl<'a> Attempt<'a> {
         }
 
         for ((store, paused), (instance, order)) in stores.iter().zip(paused).zip(&self.local) {
-            self.node.audit.note(AuditEvent::StoreAccessed {
-                store: order.store.clone(),
-                part: ALL_PARTS.into(),
-                operation: format!("restore, order {}", order.id),
-                operator: None,
-                from: None,
-            });
-            let state = store.replace(paused, Some(order)).await?;
-            self.states.insert(instance.clone(), state);
+            self.audit(order, AccessOutcome::Requested);
+            let state = store.replace(paused, Some(order)).await;
+            self.audit(order, AccessOutcome::ended(state.as_ref().is_ok_and(RestoreState::is_done)));
+            self.states.insert(instance.clone(), state?);
         }
         Ok(())
+    }
+
+    fn audit(&self, order: &RestoreOrder, outcome: AccessOutcome) {
+        self.node.audit.note(AuditEvent::StoreAccessed {
+            store: order.store.clone(),
+            part: ALL_PARTS.into(),
+            operation: format!("restore, order {}", order.id),
+            outcome: Some(outcome),
+            operator: None,
+            from: None,
+        });
     }
 
     /// Waits until the other stores are paused and the app is reverted, and returns whether that was in time.
