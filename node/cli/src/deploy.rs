@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::{AppName, PublisherKey};
+use wattle_contracts::id::{AppName, OperatorKey, PublisherKey};
 use wattle_contracts::key::SigningKey;
-use wattle_node_api::{Client, Names, NodesReply, PublishersReply};
+use wattle_node_api::{Client, Names, NodesReply, OperatorsReply, PublishersReply};
 use wattle_node_local::data_dir;
 use wattle_project::Project;
 
@@ -77,6 +77,9 @@ impl Deploy {
         let client = self.node.client()?;
         let key = self.signing_key()?;
         // Check this before a build that may take minutes.
+        if !self.dry_run {
+ check_role(&self.node, &client).await?;
+}
         check_trust(&client, &key).await?;
         if !self.no_build {
             for part in &project.parts {
@@ -164,6 +167,22 @@ pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>)
     args.extend([folder.as_str()].into_iter().filter(|folder| !["", "."].contains(folder)));
     args.extend(key.iter().flat_map(|key| ["--key", key.as_str()]));
     command_line(node, &args)
+}
+
+/// Fails if the operator's role declares nothing. Being trusted as a publisher would not help them.
+async fn check_role(node: &NodeArgs, client: &Client) -> Result<()> {
+    let Some(path) = node.operator_key() else { return Ok(()) };
+    let key = OperatorKey::from_bytes(data_dir::read_key(&path)?.public()).to_string();
+    let known: OperatorsReply = client.get("/v1/operators").await?;
+
+    let own: Vec<_> = known.operators.iter().filter(|one| one.key == key).collect();
+    let is_limited = !own.is_empty() && own.iter().all(|one| one.site.is_some() || one.role == "viewer");
+    ensure!(
+        !known.only_operators || !is_limited,
+        "this needs a deployer, but your key is that of a viewer or of one site's operator: ask a deployer or an admin \
+         to run the command"
+    );
+    Ok(())
 }
 
 /// Fails unless the mesh trusts this key as a publisher.

@@ -251,6 +251,10 @@ async fn a_site_operator_has_the_data_of_one_site_and_takes_over_while_the_line_
     until_it_says(&north, &key, "kv get chain/prices tea", "200").await;
     assert_refused(with_key(&north, &key, "kv put chain/prices tea 1").await, "other sites' data");
     assert_refused(with_key(&north, &key, &apply).await, "needs a deployer");
+    office.mesh.write("wattle.toml", SHOPS_APP);
+    let deploy = format!("deploy {} --key {}", office.mesh.folder().display(), key.display());
+    assert_refused(with_key(&north, &key, &deploy).await, "ask a deployer");
+    assert_refused(with_key(&office.node, &key, "kv put chain/prices tea 1").await, "ask a deployer");
     assert_refused(
         with_key(&south, &key, "kv get chain/stock tea").await,
         "only at the site north",

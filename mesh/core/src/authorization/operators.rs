@@ -50,7 +50,7 @@ pub enum DataDenial {
     #[error(transparent)]
     NoRole(#[from] NoRole),
     /// Their role does not include the app.
-    #[error("{0} only has the role {1}")]
+    #[error("{0} only has the role {1}: ask a deployer of this app, or an admin")]
     Role(OperatorKey, Role),
     /// Their right is limited to this site, and the data is not.
     #[error(
