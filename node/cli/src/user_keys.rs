@@ -111,6 +111,14 @@ pub(crate) fn config_folder(config: Option<PathBuf>, home: Option<PathBuf>) -> O
     config.or_else(in_home)
 }
 
+/// `$XDG_CACHE_HOME/wattle`, or else that folder in `~/.cache`.
+pub(crate) fn cache_folder() -> Result<PathBuf> {
+    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let base = named.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    let base = base.context("there is no cache folder: set $XDG_CACHE_HOME")?;
+    Ok(std::path::absolute(base.join("wattle"))?)
+}
+
 /// The default path of the mesh key: `mesh.key` in the working directory, or else that of the mesh that this user
 /// created.
 pub(crate) fn usual_mesh_key() -> PathBuf {

@@ -23,7 +23,12 @@ async fn encrypted_backups_are_restored_with_each_of_their_keys_and_age_opens_th
     }
     let mesh = TestMesh::new().await;
     let mut node = mesh.node("a").start().await;
-    let wattle = async |line: &str| mesh.run(&node, line).await;
+    // A command that used the shared temporary folder would fail.
+    let wattle = async |line: &str| {
+        let mut command = node.command(line.split(' '));
+        command.current_dir(mesh.folder()).env("TMPDIR", mesh.folder().join("absent"));
+        run(command).await
+    };
     node.apply(
         &mesh.write("app.toml", "app = 'shop'\n[provider.cards]\ncontract = 'wasi:keyvalue'\n"),
     )
@@ -75,6 +80,7 @@ async fn encrypted_backups_are_restored_with_each_of_their_keys_and_age_opens_th
         }
     }
 
+    assert_eq!(shell(&mesh, "find . -name '.tmp-wattle-*'").await.ok(), "");
     node.stop(PATIENCE).await;
     mesh.run(&node, &format!("node backup stopped.age {to_both}")).await.ok();
     fs::remove_dir_all(node.data()).unwrap();

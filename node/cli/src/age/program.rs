@@ -1,23 +1,22 @@
 //! Runs `age` or `tar` as a part of a pipeline.
 
-use std::fs::File;
-use std::io::ErrorKind;
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Child, ChildStdin, Command};
+use std::process::{Child, ChildStderr, ChildStdin, Command, Stdio};
+use std::thread::{self, JoinHandle};
 
 use anyhow::{Context as _, Result, bail};
 use rustix::process::Signal;
 
 /// Maximum size of a program's error message, in bytes.
-const MAX_MESSAGE_BYTES: usize = 1024;
+const MAX_MESSAGE_BYTES: u64 = 1024;
 
 /// A running program, which is ended if the command fails first.
 pub(crate) struct Program {
     name: String,
     child: Child,
-    /// Its standard error. A pipe could fill up, and block it.
-    errors: File,
+    /// The reader of its standard error.
+    errors: Option<JoinHandle<Vec<u8>>>,
 }
 
 /// The failure of a program whose reader has exited, and knows the cause.
@@ -28,10 +27,12 @@ pub(crate) struct OutputClosed;
 impl Program {
     pub(crate) fn start(command: &mut Command) -> Result<Self> {
         let name = command.get_program().display().to_string();
-        let errors = tempfile::tempfile().context("can't create a temporary file")?;
 
-        match command.stderr(errors.try_clone()?).spawn() {
-            Ok(child) => Ok(Self { name, child, errors }),
+        match command.stderr(Stdio::piped()).spawn() {
+            Ok(mut child) => {
+                let errors = child.stderr.take().map(|pipe| thread::spawn(|| read_message(pipe)));
+                Ok(Self { name, child, errors })
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 bail!(
                     "encrypted backups need the program `{name}`: install it (apt install {name})"
@@ -56,9 +57,7 @@ impl Program {
             return Err(OutputClosed.into());
         }
 
-        let mut message = vec![0; MAX_MESSAGE_BYTES];
-        let size = self.errors.read_at(&mut message, 0)?;
-        message.truncate(size);
+        let message = self.errors.take().and_then(|reader| reader.join().ok()).unwrap_or_default();
         match String::from_utf8_lossy(&message).lines().next() {
             Some(line) => bail!("{line}"),
             None => bail!("{} has failed ({status})", self.name),
@@ -71,4 +70,12 @@ impl Drop for Program {
         _ = self.child.kill();
         _ = self.child.wait();
     }
+}
+
+/// Returns the start of `pipe`, and discards the rest, since a full pipe would block the program.
+fn read_message(mut pipe: ChildStderr) -> Vec<u8> {
+    let mut message = Vec::new();
+    _ = pipe.by_ref().take(MAX_MESSAGE_BYTES).read_to_end(&mut message);
+    _ = io::copy(&mut pipe, &mut io::sink());
+    message
 }

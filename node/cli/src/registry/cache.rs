@@ -13,9 +13,9 @@ use futures::stream::BoxStream;
 use tempfile::NamedTempFile;
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::Digest;
-use wattle_node_local::input::variable;
 
 use super::error::RegistryError;
+use crate::user_keys::cache_folder;
 
 /// The total size above which the least recently used files are deleted, in bytes.
 const MAX_CACHE: u64 = 2 << 30;
@@ -30,10 +30,7 @@ pub(super) struct DownloadCache {
 impl DownloadCache {
     /// `$XDG_CACHE_HOME/wattle/downloads`, or else that folder in `~/.cache`.
     pub(super) fn open() -> Result<Self> {
-        let named = variable("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-        let base = named.or_else(|| Some(std::env::home_dir()?.join(".cache")));
-        let base = base.context("there is no folder for downloads: set $XDG_CACHE_HOME")?;
-        Ok(Self { folder: std::path::absolute(base.join("wattle/downloads"))? })
+        Ok(Self { folder: cache_folder()?.join("downloads") })
     }
 
     /// The file with this digest, unless it is missing or damaged.

@@ -23,6 +23,7 @@ use super::assign::assign_restored;
 use super::bytes;
 use super::office_copy::marked;
 use super::progress::TransferProgress;
+use super::scratch::private_place;
 use super::upload::{Upload, parts};
 use crate::age::{Decryption, Encryption, is_encrypted, warn_of_name};
 use crate::data_access::StoreArgs;
@@ -232,7 +233,7 @@ impl Restore {
         );
         let file = if is_encrypted(&self.file) {
             // Without a name, no other user can read it, and an interrupted command leaves nothing behind.
-            let file = tempfile::tempfile().context("can't create a temporary file")?;
+            let file = tempfile::tempfile_in(private_place(&self.at.node)?).context("can't create a temporary file")?;
             let decrypted = self.decryption.decrypt(
                 &self.file,
                 self.at.node.operator_key(),

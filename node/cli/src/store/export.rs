@@ -21,7 +21,7 @@ use super::bytes;
 use super::databases::KnownDatabases;
 use super::formats::{ContentArgs, Format, csv, dump, entries_of, extension, sqlite_file};
 use super::office_copy::marked;
-use super::scratch::Scratch;
+use super::scratch::{Scratch, private_place};
 use crate::age::Encryption;
 use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
@@ -91,7 +91,7 @@ impl Export {
                     .encryption
                     .create(&self.at.node.client()?, &self.file, self.replace)
                     .await?;
-                (Scratch::new_in(&std::env::temp_dir())?, Some(file))
+                (Scratch::ignored_in(&private_place(&self.at.node)?)?, Some(file))
             } else {
                 (Scratch::new_in(folder_of(&self.file))?, None)
             };

@@ -20,7 +20,7 @@ use super::bytes;
 use super::databases::KnownDatabases;
 use super::formats::csv::{self, Column, DecimalMark, Style};
 use super::formats::{ContentArgs, Format, dump, entries_of, extension, sqlite_file};
-use super::scratch::Scratch;
+use super::scratch::{Scratch, private_place};
 use super::upload::Upload;
 use crate::age::{Decryption, is_encrypted};
 use crate::data_access::{StoreArgs, spec_of};
@@ -69,10 +69,13 @@ pub(crate) struct Import {
 
 impl Import {
     pub(super) async fn run(mut self) -> Result<()> {
-        let scratch = Scratch::new_in(&std::env::temp_dir())?;
-        if is_encrypted(&self.file) {
+        let scratch = if is_encrypted(&self.file) {
+            let scratch = Scratch::ignored_in(&private_place(&self.at.node)?)?;
             self.decrypted = Some(self.decrypt(&scratch).with_context(|| self.refusal())?);
-        }
+            scratch
+        } else {
+            Scratch::new_in(&std::env::temp_dir())?
+        };
 
         let store = &self.store;
         let format = self.content.format_of(self.source()).with_context(|| self.refusal())?;

@@ -6,11 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use tempfile::TempDir;
+use tokio::signal::unix::{SignalKind, signal};
+use wattle_node_local::data_dir::make_private_folder;
 
-/// The exit status after Ctrl-C.
-const INTERRUPTED: i32 = 130;
+use crate::NodeArgs;
+use crate::user_keys::cache_folder;
 
-/// A folder for temporary files, which is deleted when the command ends, also after Ctrl-C.
+/// The exit status after a signal, less its number.
+const SIGNALLED: i32 = 128;
+
+/// A folder for temporary files, which is deleted when the command ends, also after Ctrl-C or SIGTERM.
 pub(crate) struct Scratch(TempDir);
 
 impl Scratch {
@@ -35,13 +40,16 @@ impl Scratch {
             .tempdir_in(parent)
             .with_context(|| format!("can't write to {}", parent.display()))?;
 
-        let path = folder.path().to_owned();
-        tokio::spawn(async move {
-            if tokio::signal::ctrl_c().await.is_ok() {
-                _ = fs::remove_dir_all(path);
-                std::process::exit(INTERRUPTED);
-            }
-        });
+        for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+            let mut signals = signal(kind)?;
+            let path = folder.path().to_owned();
+            tokio::spawn(async move {
+                if signals.recv().await.is_some() {
+                    _ = fs::remove_dir_all(path);
+                    std::process::exit(SIGNALLED + kind.as_raw_value());
+                }
+            });
+        }
         Ok(Self(folder))
     }
 
@@ -52,4 +60,18 @@ impl Scratch {
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
+}
+
+/// The place for the content of an encrypted file: the node's data folder, whose disk is meant for such data, or else the
+/// user's cache.
+pub(super) fn private_place(node: &NodeArgs) -> Result<PathBuf> {
+    if let Some(data) = node.data_folder().filter(|data| tempfile::tempfile_in(data).is_ok()) {
+        return Ok(data);
+    }
+
+    let folder = cache_folder()?.join("unencrypted");
+    make_private_folder(&folder).with_context(|| {
+        format!("can't create {} ($XDG_CACHE_HOME selects another folder)", folder.display())
+    })?;
+    Ok(folder)
 }
