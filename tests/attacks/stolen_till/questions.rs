@@ -5,13 +5,20 @@ use wattle_contracts::id::OperatorKey;
 use wattle_contracts::record::{RecordBody, RecordKey, SiteOperator};
 use wattle_mesh_net::WallClock;
 use wattle_tests::Operator;
+use wattle_tests::manifest::ManifestText;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use super::Chain;
 use crate::liar::rule;
 
-const APP: &str =
-    "app = \"chain\"\n[provider.prices]\ncontract = \"wasi:keyvalue\"\non = { cell = \"hq\" }\n";
+const APP: &str = r#"app = "chain"
+[component.echo]
+wasm = "echo.wasm"
+on = { cell = "hq" }
+[provider.prices]
+contract = "wasi:keyvalue"
+on = { cell = "hq" }
+"#;
 
 const STORE: &str = "chain/prices";
 
@@ -30,15 +37,15 @@ const DELETE: &str = r#"{"bucket":"default","action":{"rm":"tea"}}"#;
 async fn a_till_gets_no_answer_that_an_operator_has_not_signed_for_that_node() {
     let chain = Chain::start().await;
     let Chain { mesh, office, liar, admin, .. } = &chain;
-    let manifest = mesh.write("app.toml", APP);
+    let manifest = ManifestText::new(APP).write(mesh, "app.toml").await;
     chain.as_admin(office, &["apply", manifest.to_str().unwrap()]).await.ok();
     chain.as_admin(office, &["kv", "put", STORE, "tea", "200"]).await.ok();
     let deployer = Operator::added(mesh, (office, admin), "ann", &["--app", "chain"]).await;
     let manager = Operator::added(mesh, (office, admin), "nora", &["--site", "north"]).await;
 
-    let sign = |by: &Operator, to: &str, function: &str, arguments: &str| {
-        let target = STORE.parse().unwrap();
-        let contract = CONTRACT.parse().unwrap();
+    let sign_call = |by: &Operator, to: &str, (target, contract, function): (&str, &str, &str), arguments: &str| {
+        let target = target.parse().unwrap();
+        let contract = contract.parse().unwrap();
         let call = OperatorCall {
             mesh: liar.mesh.mesh_id(),
             to: to.parse().unwrap(),
@@ -49,6 +56,7 @@ async fn a_till_gets_no_answer_that_an_operator_has_not_signed_for_that_node() {
         };
         OperatorCallProof::sign(&by.key(), [1; 16], WallClock::default().now(), &call).unwrap()
     };
+    let sign = |by: &Operator, to: &str, question: &str, arguments: &str| sign_call(by, to, (STORE, CONTRACT, question), arguments);
     let ask = async |question: &str, encoding: Encoding, payload: Vec<u8>| {
         liar.call(office, Source::Operator, (STORE, CONTRACT, question), encoding, payload, None)
             .await
@@ -74,6 +82,23 @@ async fn a_till_gets_no_answer_that_an_operator_has_not_signed_for_that_node() {
     assert_eq!(chain.as_admin(office, &["kv", "get", STORE, "tea"]).await.ok().trim(), "200");
     office.written("call-denied", |entry| entry["from"] == liar.id()).await;
     assert!(office.audit("call-denied").await.len() < 20);
+
+    // Nor does it run a command or use a WebSocket as an operator.
+    for route in [
+        ("chain/echo", "wattle:command", "run"),
+        ("chain/echo", "wattle:websocket/connections", "broadcast"),
+    ] {
+        let signed = |by: &Operator, to: &str| sign_call(by, to, route, "{}").with("{}").unwrap();
+        for (encoding, payload) in [
+            (Encoding::Wave, b"{}".to_vec()),
+            (Encoding::Message, Vec::new()),
+            (Encoding::Signed, signed(&manager, office.id())),
+            (Encoding::Signed, signed(&deployer, &liar.id())),
+        ] {
+            let outcome = liar.call(office, Source::Operator, route, encoding, payload, None).await;
+            assert_eq!(rule(outcome), "operator", "{route:?}");
+        }
+    }
 
     // By the rights that every node computes, the manager's key neither removes the app nor widens its own right.
     let id: OperatorKey = manager.public().parse().unwrap();

@@ -126,6 +126,33 @@ async fn logs_on_socket(node: &TestNode, authorization: &str) -> (u16, String) {
     answer(&mut socket).await
 }
 
+/// Checks that no route that streams data answers without a key, also if the request asks for a WebSocket.
+async fn assert_streams_need_a_key(node: &TestNode) {
+    let question = serde_json::json!({
+        "node": node.id(), "target": "chain/echo", "question": "logs", "arguments": r#"{"follow":true}"#
+    });
+    for (route, body) in [
+        ("GET /v1/logs?follow=true", String::new()),
+        ("POST /v1/commands", String::new()),
+        ("POST /v1/backup", String::new()),
+        ("POST /v1/questions", question.to_string()),
+        ("POST /v1/questions/all", format!("[{question}]")),
+    ] {
+        for connection in ["close", "close, upgrade\r\nupgrade: websocket"] {
+            let request = format!(
+                "{route} HTTP/1.1\r\nhost: x\r\nconnection: {connection}\r\ncontent-type: application/json\r\n\
+                 content-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            let mut socket = UnixStream::connect(node.data().join("api.sock")).await.unwrap();
+            socket.write_all(request.as_bytes()).await.unwrap();
+
+            let (_, said) = answer(&mut socket).await;
+            assert!(said.contains("needs an operator's key"), "{route}: {said}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn data_needs_a_right_on_the_socket_and_an_invitation_is_enough_on_a_laptop() {
     let office = Office::start().await;
@@ -168,6 +195,14 @@ async fn data_needs_a_right_on_the_socket_and_an_invitation_is_enough_on_a_lapto
     node.written("api-refused", |entry| entry["operator"] == viewer.public()).await;
     node.written("api-used", |it| it["request"] == "POST /v1/messages" && it["from"] == "socket")
         .await;
+
+    assert_streams_need_a_key(node).await;
+    for (operator, role) in [(&viewer, "viewer"), (&other, "deployer of bank")] {
+        let mut run = node.command(["app", "run"]);
+        run.arg("--operator-key").arg(operator.file()).arg("chain/echo");
+        let said = command::run(run).await;
+        assert!(said.code == Some(125) && said.stderr.contains(role), "{said:#?}");
+    }
 
     let restore = format!("store restore {folder}/prices.backup chain/prices");
     office.as_admin(&restore).await.refused();
@@ -251,7 +286,6 @@ async fn a_site_operator_has_the_data_of_one_site_and_takes_over_while_the_line_
     until_it_says(&north, &key, "kv get chain/prices tea", "200").await;
     assert_refused(with_key(&north, &key, "kv put chain/prices tea 1").await, "other sites' data");
     assert_refused(with_key(&north, &key, &apply).await, "needs a deployer");
-    office.mesh.write("wattle.toml", SHOPS_APP);
     let deploy = format!("deploy {} --key {}", office.mesh.folder().display(), key.display());
     assert_refused(with_key(&north, &key, &deploy).await, "ask a deployer");
     assert_refused(with_key(&office.node, &key, "kv put chain/prices tea 1").await, "ask a deployer");

@@ -1,7 +1,7 @@
 use wattle_contracts::call::Source;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    App, Grant, Hlc, HttpRoute, Link as LinkRecord, LinkKey, LinkOptions, LinkSpec, ProviderKind,
+    App, Grant, Hardening, Hlc, HttpRoute, Link as LinkRecord, LinkKey, LinkOptions, LinkSpec, ProviderKind,
     ProviderSpec, Record, RecordBody, RecordKey,
 };
 
@@ -198,4 +198,25 @@ fn a_gateway_call_comes_from_a_node_with_a_gateway_or_from_another_cell() {
     let passes = |about, from_summary| check_gateway_node(node, about, from_summary).is_ok();
     assert!(passes(Some(&gateway), false) && passes(None, true));
     assert!(!passes(Some(&plain), false) && !passes(None, false));
+}
+
+#[test]
+fn in_a_hardened_mesh_a_till_commands_no_websocket_of_another_site() {
+    let mut screen = component();
+    screen.per = Some(CellName::LABEL.into());
+    screen.exports.push(websocket::HANDLER.clone());
+    let mut app = App::new("shop".parse().unwrap());
+    app.components.insert("screen".parse().unwrap(), screen);
+    app.components.insert("shared".parse().unwrap(), component());
+    let app = record(RecordKey::App(app.name.clone()), 1, RecordBody::of_app(app));
+    let hardening = record(Hardening::key(), 2, Hardening::new(["hq".parse().unwrap()]).to_body());
+
+    let at = |site: &str| Labels::from([(CellName::LABEL.into(), site.into())]);
+    let allowed = |records: &[&Record], caller: &str| {
+        let desired = DesiredState::with_updates(records.iter().copied(), &at("south"), |_| None);
+        ["south", "hq", "north"].map(|site| check_websocket_site(&desired, &id(caller), &at(site)).is_ok())
+    };
+    assert_eq!(allowed(&[&app], "shop/shared"), [true, true, true]);
+    assert_eq!(allowed(&[&app, &hardening], "shop/shared"), [true, true, false]);
+    assert_eq!(allowed(&[&app, &hardening], "shop/screen"), [true, false, false]);
 }
