@@ -214,8 +214,9 @@ impl TestNode {
     /// The last 1,000 entries of its audit log that are called `what`.
     pub async fn audit(&self, what: &str) -> Vec<Value> {
         let text = self.verb(["audit", "query", "--json", "-n", "1000", "--what", what]).await.ok();
-        let entries = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("an entry is JSON"));
-entries.filter(|entry| entry["what"] == what).collect()
+        let entries =
+            text.lines().map(|line| serde_json::from_str::<Value>(line).expect("an entry is JSON"));
+        entries.filter(|entry| entry["what"] == what).collect()
     }
 
     /// Waits for the first audit log entry called `what` that matches `like`. A node responds before it writes

@@ -300,7 +300,39 @@ impl AccessOutcome {
 
 impl AuditEvent {
     /// The values of the field `what`.
-    pub const KINDS: &[&str] = &["started", "stopped", "admitted", "refused", "cut-off", "refused-by-peer", "record-taken", "window-overridden", "record-lost", "record-refused", "component-started", "component-stopped", "component-forbidden", "component-failed", "api-used", "api-refused", "call-denied", "outbox-changed", "secret-used", "secret-handed-over", "store-accessed", "bundle-packed", "bundle-taken", "bundle-refused", "witnessed", "witness-failed", "checkpoint", "repeated", "lost", "dropped", "damaged"];
+    pub const KINDS: &[&str] = &[
+        "started",
+        "stopped",
+        "admitted",
+        "refused",
+        "cut-off",
+        "refused-by-peer",
+        "record-taken",
+        "window-overridden",
+        "record-lost",
+        "record-refused",
+        "component-started",
+        "component-stopped",
+        "component-forbidden",
+        "component-failed",
+        "api-used",
+        "api-refused",
+        "call-denied",
+        "outbox-changed",
+        "secret-used",
+        "secret-handed-over",
+        "store-accessed",
+        "bundle-packed",
+        "bundle-taken",
+        "bundle-refused",
+        "witnessed",
+        "witness-failed",
+        "checkpoint",
+        "repeated",
+        "lost",
+        "dropped",
+        "damaged",
+    ];
 
     /// The deduplication key of an event that a peer or caller can trigger at will, based on its
     /// origin and target. Returns `None` for all other events.

@@ -71,7 +71,10 @@ impl Data {
     /// The selected logs, at least one.
     async fn logs(&self) -> Result<Vec<Log>> {
         let Some(cell) = &self.site.cell()? else {
-            return Ok(vec![Log { node: None, folders: vec![Folder::new(DataDir::audit_of(&self.data))] }]);
+            return Ok(vec![Log {
+                node: None,
+                folders: vec![Folder::new(DataDir::audit_of(&self.data))],
+            }]);
         };
         let site = DataDir::audit_copies_of(&self.data, cell);
         let all = AuditCopy::nodes_in(&site)?;
@@ -87,18 +90,23 @@ impl Data {
         let named = names::ids_of(&self.data, self.of.as_deref().filter(|of| !is_id(of))).await;
         let is_selected = |node: &&NodeId| {
             let id = node.to_string();
-            if named.is_empty() { self.of.as_ref().is_none_or(|of| id.ends_with(of)) } else { named.contains(&id) }
+            if named.is_empty() {
+                self.of.as_ref().is_none_or(|of| id.ends_with(of))
+            } else {
+                named.contains(&id)
+            }
         };
         let logs: Vec<_> = all
             .iter()
             .filter(is_selected)
             .map(|node| Log { node: Some(*node), folders: AuditCopy::folders(&site, *node) })
-.filter(|log| !log.folders.is_empty())
+            .filter(|log| !log.folders.is_empty())
             .collect();
         ensure!(
             !logs.is_empty(),
             "--of names none of the logs of {cell}: {}; {}",
-            listed(all.into_iter()), names::LIMIT
+            listed(all.into_iter()),
+            names::LIMIT
         );
         Ok(logs)
     }
@@ -178,7 +186,7 @@ impl Verify {
                 last: report.last.number,
                 hash: report.last.hash.to_string(),
                 signatures: report.checkpoints,
-signed_through: report.signed_through,
+                signed_through: report.signed_through,
                 problems: report.problems,
                 more_problems: report.more,
             })
@@ -224,7 +232,9 @@ fn proven(verdict: &Verdict) -> String {
     match verdict.signed_through {
         0 => "NOT SIGNED: the hashes match, but anybody could have written these entries".into(),
         signed if signed < verdict.last => {
-            format!("{state} and signed by its node up to entry {signed}; of the later ones, only the hashes match")
+            format!(
+                "{state} and signed by its node up to entry {signed}; of the later ones, only the hashes match"
+            )
         }
         _ => format!("{state}, and signed by its node"),
     }
@@ -323,7 +333,16 @@ mod tests {
     #[test]
     fn a_log_is_called_whole_only_as_far_as_it_is_signed() {
         let text = |signed_through| {
-            proven(&Verdict { node: NodeId::from_bytes([1; 32]), first: 1, last: 9, hash: String::new(), signatures: 0, signed_through, problems: Vec::new(), more_problems: 0 })
+            proven(&Verdict {
+                node: NodeId::from_bytes([1; 32]),
+                first: 1,
+                last: 9,
+                hash: String::new(),
+                signatures: 0,
+                signed_through,
+                problems: Vec::new(),
+                more_problems: 0,
+            })
         };
         assert!(text(0).starts_with("NOT SIGNED"));
         assert!(text(4).contains("up to entry 4"));

@@ -78,8 +78,8 @@ impl Deploy {
         let key = self.signing_key()?;
         // Check this before a build that may take minutes.
         if !self.dry_run {
- check_role(&self.node, &client).await?;
-}
+            check_role(&self.node, &client).await?;
+        }
         check_trust(&client, &key).await?;
         if !self.no_build {
             for part in &project.parts {
@@ -176,7 +176,8 @@ async fn check_role(node: &NodeArgs, client: &Client) -> Result<()> {
     let known: OperatorsReply = client.get("/v1/operators").await?;
 
     let own: Vec<_> = known.operators.iter().filter(|one| one.key == key).collect();
-    let is_limited = !own.is_empty() && own.iter().all(|one| one.site.is_some() || one.role == "viewer");
+    let is_limited =
+        !own.is_empty() && own.iter().all(|one| one.site.is_some() || one.role == "viewer");
     ensure!(
         !known.only_operators || !is_limited,
         "this needs a deployer, but your key is that of a viewer or of one site's operator: ask a deployer or an admin \

@@ -113,7 +113,8 @@ pub(crate) fn config_folder(config: Option<PathBuf>, home: Option<PathBuf>) -> O
 
 /// `$XDG_CACHE_HOME/wattle`, or else that folder in `~/.cache`.
 pub(crate) fn cache_folder() -> Result<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let named =
+        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let base = named.or_else(|| Some(std::env::home_dir()?.join(".cache")));
     let base = base.context("there is no cache folder: set $XDG_CACHE_HOME")?;
     Ok(std::path::absolute(base.join("wattle"))?)

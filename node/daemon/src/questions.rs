@@ -21,7 +21,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::authorization::operators::DataUse;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
-    ComponentCalls, ContinueStore, ContinueWith, LogQuery, MAX_ARGUMENTS, RestoreStep,
+    AssignStore, ComponentCalls, ContinueStore, ContinueWith, LogQuery, MAX_ARGUMENTS, RestoreStep,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
@@ -117,12 +117,15 @@ impl QuestionService {
         ) {
             self.data.await_declaration(&question.target).await;
         }
-        let data_use = kind.data_use(question)?;
+        let data_use = self.data_use(kind, question)?;
         self.authorize(kind, question, &data_use)?;
 
         let answer = self.dispatch(kind, question).await;
         match data_use {
-            DataUse::ChangeStore(_) | DataUse::TakeOver(..) | DataUse::AnySite => self.data.audit_failure(question, answer),
+            DataUse::ChangeStore(_)
+            | DataUse::Rebuild(_)
+            | DataUse::TakeOver(..)
+            | DataUse::AnySite => self.data.audit_failure(question, answer),
             _ => answer,
         }
     }
@@ -167,8 +170,26 @@ impl QuestionService {
         }
     }
 
+    /// The use that `question` makes of its app, in the present state of its store.
+    fn data_use<'q>(&self, kind: Kind, question: &'q Question) -> Result<DataUse<'q>, CallError> {
+        let fills_store = match kind {
+            Kind::Restore => true,
+            Kind::Assign => question.read::<AssignStore>()?.to == self.state.id(),
+            _ => false,
+        };
+        if fills_store && self.data.awaits_backup(&question.target) {
+            return Ok(DataUse::Rebuild(&question.target.name));
+        }
+        kind.data_use(question)
+    }
+
     /// Checks the asker's right, and records the outcome unless something else does.
-    fn authorize(&self, kind: Kind, question: &Question, data_use: &DataUse<'_>) -> Result<(), CallError> {
+    fn authorize(
+        &self,
+        kind: Kind,
+        question: &Question,
+        data_use: &DataUse<'_>,
+    ) -> Result<(), CallError> {
         let outcome = self.state.authorize(question.requester(), &question.target.app, data_use);
 
         let request = format!("{} {}", question.name, question.target);

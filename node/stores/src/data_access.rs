@@ -101,7 +101,12 @@ impl DataAccess {
 }
 
 /// The audit log's entry for an access to the database or bucket `part`.
-fn access_event(question: &Question, part: &str, operation: impl Into<String>, outcome: AccessOutcome) -> AuditEvent {
+fn access_event(
+    question: &Question,
+    part: &str,
+    operation: impl Into<String>,
+    outcome: AccessOutcome,
+) -> AuditEvent {
     AuditEvent::StoreAccessed {
         store: question.target.clone(),
         part: part.into(),

@@ -43,7 +43,10 @@ async fn a_till_gets_no_answer_that_an_operator_has_not_signed_for_that_node() {
     let deployer = Operator::added(mesh, (office, admin), "ann", &["--app", "chain"]).await;
     let manager = Operator::added(mesh, (office, admin), "nora", &["--site", "north"]).await;
 
-    let sign_call = |by: &Operator, to: &str, (target, contract, function): (&str, &str, &str), arguments: &str| {
+    let sign_call = |by: &Operator,
+                     to: &str,
+                     (target, contract, function): (&str, &str, &str),
+                     arguments: &str| {
         let target = target.parse().unwrap();
         let contract = contract.parse().unwrap();
         let call = OperatorCall {
@@ -56,7 +59,9 @@ async fn a_till_gets_no_answer_that_an_operator_has_not_signed_for_that_node() {
         };
         OperatorCallProof::sign(&by.key(), [1; 16], WallClock::default().now(), &call).unwrap()
     };
-    let sign = |by: &Operator, to: &str, question: &str, arguments: &str| sign_call(by, to, (STORE, CONTRACT, question), arguments);
+    let sign = |by: &Operator, to: &str, question: &str, arguments: &str| {
+        sign_call(by, to, (STORE, CONTRACT, question), arguments)
+    };
     let ask = async |question: &str, encoding: Encoding, payload: Vec<u8>| {
         liar.call(office, Source::Operator, (STORE, CONTRACT, question), encoding, payload, None)
             .await

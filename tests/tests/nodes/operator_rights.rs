@@ -206,7 +206,10 @@ async fn data_needs_a_right_on_the_socket_and_an_invitation_is_enough_on_a_lapto
 
     let restore = format!("store restore {folder}/prices.backup chain/prices");
     office.as_admin(&restore).await.refused();
-    node.written("store-accessed", |it| it["operation"] == "restore-store" && it["outcome"] == "failed").await;
+    node.written("store-accessed", |it| {
+        it["operation"] == "restore-store" && it["outcome"] == "failed"
+    })
+    .await;
     assert!(node.audit("store-accessed").await.iter().all(|it| it["outcome"] != "done"));
     office.as_admin(&format!("{restore} --replace")).await.ok();
     node.written("store-accessed", |it| it["outcome"] == "done").await;
@@ -288,7 +291,10 @@ async fn a_site_operator_has_the_data_of_one_site_and_takes_over_while_the_line_
     assert_refused(with_key(&north, &key, &apply).await, "needs a deployer");
     let deploy = format!("deploy {} --key {}", office.mesh.folder().display(), key.display());
     assert_refused(with_key(&north, &key, &deploy).await, "ask a deployer");
-    assert_refused(with_key(&office.node, &key, "kv put chain/prices tea 1").await, "ask a deployer");
+    assert_refused(
+        with_key(&office.node, &key, "kv put chain/prices tea 1").await,
+        "ask a deployer",
+    );
     assert_refused(
         with_key(&south, &key, "kv get chain/stock tea").await,
         "only at the site north",

@@ -43,7 +43,13 @@ pub enum AuditLimit {
 
 impl AuditQuota {
     /// Checks that the keeper takes more from the member with the first id `member`, whose copy last grew `silence` ago.
-    pub fn check(&mut self, now: Time, member: NodeId, silence: Duration, free_bytes: u64) -> Result<(), AuditLimit> {
+    pub fn check(
+        &mut self,
+        now: Time,
+        member: NodeId,
+        silence: Duration,
+        free_bytes: u64,
+    ) -> Result<(), AuditLimit> {
         if free_bytes < SPARE_BYTES {
             return Err(AuditLimit::Disk);
         }
@@ -54,7 +60,8 @@ impl AuditQuota {
         }
 
         let saved = usize::try_from(silence.as_secs() / PERIOD.as_secs()).unwrap_or(usize::MAX);
-        let left = self.bytes_left.entry(member).or_insert(MAX_BYTES * saved.clamp(1, MAX_SAVED_PERIODS));
+        let left =
+            self.bytes_left.entry(member).or_insert(MAX_BYTES * saved.clamp(1, MAX_SAVED_PERIODS));
         if *left == 0 { Err(AuditLimit::Quota) } else { Ok(()) }
     }
 
@@ -102,7 +109,10 @@ mod tests {
         let ship = NodeId::from_bytes([1; 32]);
         let mut quota = AuditQuota::default();
 
-        assert_eq!(quota.check(Time::ZERO, ship, PERIOD * 90, SPARE_BYTES - 1), Err(AuditLimit::Disk));
+        assert_eq!(
+            quota.check(Time::ZERO, ship, PERIOD * 90, SPARE_BYTES - 1),
+            Err(AuditLimit::Disk)
+        );
         assert_eq!(flood(&mut quota, Time::ZERO, ship, PERIOD * 90), 128 << 20);
     }
 }

@@ -31,6 +31,9 @@ pub enum DataUse<'a> {
     ReadStore(&'a LocalName),
     /// Changes this store.
     ChangeStore(&'a LocalName),
+    /// Gives this store of a rebuilt site the backup that it waits for. An admin has ordered that, so whoever sets up the
+    /// machine needs no key.
+    Rebuild(&'a LocalName),
     /// Chooses the node or the data with which the store of this site continues.
     TakeOver(&'a LocalName, Option<StoreSite>),
     /// May reach the data of any site.
@@ -69,7 +72,8 @@ impl Requester {
         app: &AppName,
         data_use: &DataUse<'_>,
     ) -> Result<(), DataDenial> {
-        if self.on_socket && (!rights.is_hardened() || *data_use == DataUse::Status) {
+        let is_keyless = matches!(data_use, DataUse::Status | DataUse::Rebuild(_));
+        if self.on_socket && (!rights.is_hardened() || is_keyless) {
             return Ok(());
         }
         let Some(key) = self.operator else {
@@ -113,7 +117,7 @@ impl DataUse<'_> {
             Self::ReadStore(name) => store(name).is_some_and(|spec| {
                 is_site_store(spec) || (spec.kind.is_stateful() && !is_central)
             }),
-            Self::ChangeStore(name) => store(name).is_some_and(is_site_store),
+            Self::ChangeStore(name) | Self::Rebuild(name) => store(name).is_some_and(is_site_store),
             Self::TakeOver(name, site) => {
                 let own = StoreSite { label: CellName::LABEL.into(), value: here.to_string() };
                 store(name).is_some_and(is_site_store) && *site == Some(own)

@@ -35,8 +35,10 @@ pub enum NoRole {
     #[error("{0} is not an operator of this mesh (any more)")]
     Unknown(OperatorKey),
     /// Its right is for another site.
-    #[error("{0} has rights only at the site {1}: for that site's own data, use one of its nodes; for shared data or \
-         anything else, ask a deployer or an admin")]
+    #[error(
+        "{0} has rights only at the site {1}: for that site's own data, use one of its nodes; for shared data or \
+         anything else, ask a deployer or an admin"
+    )]
     OtherSite(OperatorKey, CellName),
 }
 

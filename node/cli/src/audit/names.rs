@@ -9,7 +9,8 @@ use wattle_contracts::id::{NodeId, OperatorKey};
 use wattle_node_api::{Client, NodesReply, OperatorsReply, SitesReply};
 
 /// The advice for a name that has found nothing.
-pub(super) const LIMIT: &str = "a name works only while this node runs and lists it, so try the id or the key";
+pub(super) const LIMIT: &str =
+    "a name works only while this node runs and lists it, so try the id or the key";
 
 /// Maximum wait for the node. The log of one that hangs must stay readable.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,6 +40,8 @@ async fn collect(client: &Client, name: &str, ids: &mut Vec<String>) -> Result<(
     // The roster also has the members that are not in contact.
     let roster: SitesReply = client.get("/v1/sites").await?;
     let members = roster.sites.iter().flat_map(|site| &site.members);
-    ids.extend(members.filter(|one| one.name.as_deref() == Some(name)).map(|one| one.id.to_string()));
+    ids.extend(
+        members.filter(|one| one.name.as_deref() == Some(name)).map(|one| one.id.to_string()),
+    );
     Ok(())
 }

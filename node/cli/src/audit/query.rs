@@ -88,10 +88,12 @@ impl Query {
         // The copies of a restored node begin with the same entries. Those count for the present copy.
         let mut seen = BTreeSet::new();
         for folder in log.folders.iter().rev() {
-            let (entries, is_good) = last_in(folder, self.last, |line, entry| self.wants(ids, line, entry))?;
+            let (entries, is_good) =
+                last_in(folder, self.last, |line, entry| self.wants(ids, line, entry))?;
             is_intact &= is_good;
 
-            let copy = folder.path().extension().map(|ending| ending.to_string_lossy().into_owned());
+            let copy =
+                folder.path().extension().map(|ending| ending.to_string_lossy().into_owned());
             for mut entry in entries {
                 // A forged entry must not claim another place.
                 entry.event.retain(|name, _| name != "log" && name != "copy");
@@ -115,7 +117,8 @@ impl Query {
     fn check_kinds(&self, found: &[LogEntry]) -> Result<()> {
         for what in self.what.iter().map(String::as_str) {
             ensure!(
-                AuditEvent::KINDS.contains(&what) || found.iter().any(|one| one.entry.what() == what),
+                AuditEvent::KINDS.contains(&what)
+                    || found.iter().any(|one| one.entry.what() == what),
                 "`{what}` is no kind of entry; --what takes: {}",
                 AuditEvent::KINDS.join(", ")
             );

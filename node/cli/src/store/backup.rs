@@ -233,7 +233,8 @@ impl Restore {
         );
         let file = if is_encrypted(&self.file) {
             // Without a name, no other user can read it, and an interrupted command leaves nothing behind.
-            let file = tempfile::tempfile_in(private_place(&self.at.node)?).context("can't create a temporary file")?;
+            let file = tempfile::tempfile_in(private_place(&self.at.node)?)
+                .context("can't create a temporary file")?;
             let decrypted = self.decryption.decrypt(
                 &self.file,
                 self.at.node.operator_key(),

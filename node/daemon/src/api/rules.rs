@@ -47,7 +47,9 @@ pub(super) enum Forbidden {
     NotRoot,
     #[error("this request is not available over the network: use the node's own socket")]
     LocalOnly,
-    #[error("this request needs {wanted}, but your role is {role}: ask {wanted} to run the command")]
+    #[error(
+        "this request needs {wanted}, but your role is {role}: ask {wanted} to run the command"
+    )]
     Role { wanted: String, role: Role },
 }
 

@@ -111,7 +111,8 @@ impl AuditCargo {
         }
 
         let (excerpts, bytes) = delivery.excerpts()?;
-        let (mut arriving, room) = on_disk(move || arriving.room().map(|room| (arriving, room))).await?;
+        let (mut arriving, room) =
+            on_disk(move || arriving.room().map(|room| (arriving, room))).await?;
         room.map_err(|limit| match limit {
             AuditLimit::Quota => refused(limit.to_string()),
             AuditLimit::Disk => internal(limit),
@@ -145,16 +146,16 @@ impl AuditCargo {
     ) -> Result<Arriving, CallError> {
         let quota = Arc::clone(&self.taking).lock_owned().await;
         Ok(Arriving {
-quota,
-now: self.state.now(),
-data_root: self.data_dir.root().to_path_buf(),
+            quota,
+            now: self.state.now(),
+            data_root: self.data_dir.root().to_path_buf(),
             folder: self.copies(site),
             source,
             rights: self.state.mesh_started()?.rights(),
             has_line,
             copies: BTreeMap::new(),
             foreign: None,
-failure: None,
+            failure: None,
         })
     }
 
@@ -228,7 +229,8 @@ impl Cargo for AuditCargo {
             let refusal = arrived.foreign.map(|log| foreign_log(section.node, log));
             let audit = Arc::clone(&self.audit);
             let site = self.state.desired().site_titles().of(&turn.route.site);
-            let finish = move || arrived.finish(&audit, &site, |_, _| true).inspect(|_| audit.sync());
+            let finish =
+                move || arrived.finish(&audit, &site, |_, _| true).inspect(|_| audit.sync());
             let taken = on_disk(finish).await?;
             refusal.map_or(Ok(taken), Err)
         })
@@ -313,7 +315,9 @@ impl Arriving {
     ) -> Result<Taken> {
         let mut taken = Taken::default();
         if let Some(why) = &self.failure {
-            taken.failures.push(format!("the rest of the audit log of {}: {why:#}", self.source.short()));
+            taken
+                .failures
+                .push(format!("the rest of the audit log of {}: {why:#}", self.source.short()));
         }
 
         for (node, mut copy) in self.copies {

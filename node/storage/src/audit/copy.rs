@@ -65,7 +65,9 @@ impl AuditCopy {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
             listed => listed.with_context(|| format!("can't read {}", site.display()))?,
         };
-        Ok(listed.filter_map(|entry| entry.ok()?.path().file_stem()?.to_str()?.parse().ok()).collect())
+        Ok(listed
+            .filter_map(|entry| entry.ok()?.path().file_stem()?.to_str()?.parse().ok())
+            .collect())
     }
 
     /// The folder of the copy of the log of `node`.
@@ -284,7 +286,8 @@ pub(super) fn set_aside_places(copy: &Folder) -> impl Iterator<Item = PathBuf> {
 
 /// A received line in a form that can't keep a reader from the other lines. A node's real entries stay as they are.
 fn readable(line: &str) -> String {
-    let kept = line.trim_start_matches('#').char_indices().take_while(|(at, _)| *at < MAX_ENTRY_BYTES);
+    let kept =
+        line.trim_start_matches('#').char_indices().take_while(|(at, _)| *at < MAX_ENTRY_BYTES);
     kept.map(|(_, letter)| if letter == '\n' { ' ' } else { letter }).collect()
 }
 

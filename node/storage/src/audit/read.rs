@@ -165,15 +165,17 @@ impl AuditReport {
             Some(AuditEvent::Checkpoint { signature }) => {
                 self.checkpoints += 1;
                 if before.is_signed(self.node, &signature) {
-self.note_signed(before.number);
-} else {
+                    self.note_signed(before.number);
+                } else {
                     self.problem(format!("the signature in entry {} is not the node's", entry.n));
                 }
             }
             Some(AuditEvent::Witnessed { node, number, hash }) => {
                 self.witnessed.push((entry.n, node, Head { number, hash }));
             }
-            Some(AuditEvent::Dropped { through, .. }) if through.saturating_add(1) >= self.first => {
+            Some(AuditEvent::Dropped { through, .. })
+                if through.saturating_add(1) >= self.first =>
+            {
                 self.is_accounted = true;
             }
             _ => {}
@@ -232,7 +234,7 @@ fn begin(header: Header, name: &str, reading: &mut Option<(AuditReport, Chain)>)
             first: after.number.saturating_add(1),
             last: after,
             checkpoints: 0,
-signed_through: 0,
+            signed_through: 0,
             problems: Vec::new(),
             more: 0,
             hashes: BTreeMap::new(),
@@ -252,7 +254,10 @@ signed_through: 0,
         let problem = if ends.saturating_add(1) == begins {
             format!("{name}: it does not continue the hash chain of the previous file")
         } else {
-            format!("{name}: it begins with entry {begins}, expected entry {}", ends.saturating_add(1))
+            format!(
+                "{name}: it begins with entry {begins}, expected entry {}",
+                ends.saturating_add(1)
+            )
         };
         report.problem(problem);
     }

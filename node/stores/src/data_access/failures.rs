@@ -13,8 +13,13 @@ use super::{DataAccess, access_event};
 
 impl DataAccess {
     /// Passes on the `answer` to `question`, and records its first failure.
-    pub fn audit_failure(&self, question: &Question, answer: Result<BodyStream, CallError>) -> Result<BodyStream, CallError> {
-        let event = access_event(question, ALL_PARTS, question.name.as_str(), AccessOutcome::Failed);
+    pub fn audit_failure(
+        &self,
+        question: &Question,
+        answer: Result<BodyStream, CallError>,
+    ) -> Result<BodyStream, CallError> {
+        let event =
+            access_event(question, ALL_PARTS, question.name.as_str(), AccessOutcome::Failed);
         let lines = answer.inspect_err(|_| self.audit.note(event.clone()))?;
 
         let audit = Arc::clone(&self.audit);
@@ -34,7 +39,9 @@ fn is_failure(line: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use wattle_node_api::{AssignStatus, CheckStatus, ContinueStatus, CopyStatus, DataLine, DeleteStatus, MoveStatus};
+    use wattle_node_api::{
+        AssignStatus, CheckStatus, ContinueStatus, CopyStatus, DataLine, DeleteStatus, MoveStatus,
+    };
     use wattle_node_base::question::json_line;
 
     use super::*;

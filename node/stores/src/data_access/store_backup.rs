@@ -37,7 +37,7 @@ use wattle_node_storage::state::{IMPORT_JOURNAL, KeySnapshot};
 use self::format::{Data, DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
-use super::{access_event, DataAccess, backup_response, invalid, response};
+use super::{DataAccess, access_event, backup_response, invalid, response};
 use crate::ProviderAccess;
 use crate::keys::KeyStore;
 use crate::replicas::{DataPlace, LocalReplica};
@@ -258,6 +258,11 @@ impl DataAccess {
             }
         };
         Ok(self.store(id, spec.kind.contract(), Access::Provider(backend)))
+    }
+
+    /// Whether the store `id` waits for a backup in a rebuilt site, and this node may become its home.
+    pub fn awaits_backup(&self, id: &ComponentId) -> bool {
+        self.store_that_awaits_backup(id).is_some()
     }
 
     /// The store `id`, if it waits for a backup in a rebuilt site, and this node may become its home.

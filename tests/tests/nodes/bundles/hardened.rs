@@ -111,7 +111,13 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
         prints(&format!("sale-of-{site}"), async || at_office(&all).await).await;
         prints("whole", async || office.verb(["audit", "verify", "--cell", site]).await).await;
     }
-    assert!(office.verb(["audit", "verify", "--cell", "north", "--of", "north"]).await.ok().contains(north.id()));
+    assert!(
+        office
+            .verb(["audit", "verify", "--cell", "north", "--of", "north"])
+            .await
+            .ok()
+            .contains(north.id())
+    );
     at_office(&["bundle", "online", "north"]).await.ok();
     prints("packed", async || bundle(&north, "pack", &stick, &[]).await).await;
 
@@ -168,6 +174,19 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
     refuses_a_new_id(&mesh, &office, stolen, &key_in(&ship.data(), "invitation.key").unwrap())
         .await;
     returns_with_a_new_invitation(&mesh, &office, &sibling).await;
+
+    // The staff set up its replacement without a key, and then have no further right.
+    let rebuild = ["site", "rebuild", "ship", "--yes", "--json", "--stick", on_stick];
+    let rebuilt: Value = at_office(&[&rebuild[..], &files].concat()).await.json();
+    let code = rebuilt["stick"]["new_site"]["code"].as_str().unwrap();
+    let spare = Machine::new(mesh.folder(), "spare");
+    let said = setup(&mesh, &spare, &stick, &["--code", code]).await.ok();
+    assert!(said.contains("restored chain/shop"), "{said}");
+
+    spare.wattle(&["store", "backup", SHOP, "shop.backup", key[0], key[1]]).await.ok();
+    let refusal =
+        spare.wattle(&["store", "restore", "shop.backup", SHOP, "--replace"]).await.refused();
+    assert!(refusal.contains("needs an operator's key"), "{refusal}");
 }
 
 /// Checks the recovery of a `sibling` of the stolen till, which has joined before the office could hear of it.

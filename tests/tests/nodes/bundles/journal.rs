@@ -86,7 +86,8 @@ async fn the_office_shows_the_logs_of_a_site_and_notices_a_rewritten_audit_log()
     assert!(verified.code == Some(1) && verified.stdout.contains("contradicted-1"), "{verified:?}");
 
     let starts = audit(&gap, &["query", "--what", "started"]).await.stdout;
-    let is_earlier: Vec<bool> = starts.lines().map(|line| line.contains("(contradicted-1)")).collect();
+    let is_earlier: Vec<bool> =
+        starts.lines().map(|line| line.contains("(contradicted-1)")).collect();
     assert!(matches!(is_earlier[..], [true, .., false]), "{starts}");
 }
 

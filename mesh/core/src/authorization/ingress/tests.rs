@@ -1,8 +1,8 @@
 use wattle_contracts::call::Source;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    App, Grant, Hardening, Hlc, HttpRoute, Link as LinkRecord, LinkKey, LinkOptions, LinkSpec, ProviderKind,
-    ProviderSpec, Record, RecordBody, RecordKey,
+    App, Grant, Hardening, Hlc, HttpRoute, Link as LinkRecord, LinkKey, LinkOptions, LinkSpec,
+    ProviderKind, ProviderSpec, Record, RecordBody, RecordKey,
 };
 
 use super::*;
@@ -214,7 +214,8 @@ fn in_a_hardened_mesh_a_till_commands_no_websocket_of_another_site() {
     let at = |site: &str| Labels::from([(CellName::LABEL.into(), site.into())]);
     let allowed = |records: &[&Record], caller: &str| {
         let desired = DesiredState::with_updates(records.iter().copied(), &at("south"), |_| None);
-        ["south", "hq", "north"].map(|site| check_websocket_site(&desired, &id(caller), &at(site)).is_ok())
+        ["south", "hq", "north"]
+            .map(|site| check_websocket_site(&desired, &id(caller), &at(site)).is_ok())
     };
     assert_eq!(allowed(&[&app], "shop/shared"), [true, true, true]);
     assert_eq!(allowed(&[&app, &hardening], "shop/shared"), [true, true, false]);

@@ -69,8 +69,8 @@ impl<'a> Backups<'a> {
             };
             restore.await.with_context(|| {
                 format!(
-                    "can't restore `{}`; repeat this command, if need be with a new stick from the office (wattle bundle \
-                     pack STICK --new-site cell={} --labels LABELS)",
+                    "can't restore `{}`; stop the site's other machines and repeat this command, if need be with a new \
+                     stick from the office (wattle bundle pack STICK --new-site cell={} --labels LABELS)",
                     awaited.store, self.site
                 )
             })?;

@@ -18,7 +18,7 @@ use wattle_node_providers::sql::{Databases, FileImport, RowCounts};
 
 use super::load::{has_rows, tables_of};
 use super::{ALL_PARTS, Contents, ServedStore, lines_of, names_of};
-use crate::data_access::{access_event, DataAccess, channel_response, invalid};
+use crate::data_access::{DataAccess, access_event, channel_response, invalid};
 
 impl DataAccess {
     /// Lists the databases that have tables.

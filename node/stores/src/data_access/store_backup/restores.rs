@@ -38,7 +38,7 @@ pub use self::points::RestorePoints;
 use self::snapshot::Snapshot;
 use super::format::{Data, Writer};
 use super::{ALL_PARTS, Contents, ServedStore, dump, lines_of, load, names_of};
-use crate::data_access::{access_event, DataAccess, channel_response, invalid};
+use crate::data_access::{DataAccess, access_event, channel_response, invalid};
 
 /// Maximum length of a reported error, in characters.
 const MAX_ERROR: usize = 400;

@@ -122,7 +122,10 @@ impl<'a> Attempt<'a> {
         for ((store, paused), (instance, order)) in stores.iter().zip(paused).zip(&self.local) {
             self.audit(order, AccessOutcome::Requested);
             let state = store.replace(paused, Some(order)).await;
-            self.audit(order, AccessOutcome::ended(state.as_ref().is_ok_and(RestoreState::is_done)));
+            self.audit(
+                order,
+                AccessOutcome::ended(state.as_ref().is_ok_and(RestoreState::is_done)),
+            );
             self.states.insert(instance.clone(), state?);
         }
         Ok(())
