@@ -445,3 +445,14 @@ fn a_record_keeps_the_last_placement_of_a_store() {
     assert_eq!(next.events, [restored, placed(2)]);
     assert_eq!(next_record(&next, Vec::new(), &Deletions::default()), next);
 }
+
+#[test]
+fn a_writer_hands_over_only_to_a_writer() {
+    let selector = spec("office").on;
+    let writers = Writers(Some(&selector));
+    let [office, till] = ["office", "till"].map(labels);
+
+    assert!(writers.let_hand_over(&office, &office));
+    assert!(writers.let_hand_over(&till, &till));
+    assert!(!writers.let_hand_over(&office, &till));
+}

@@ -57,6 +57,12 @@ impl<'a> Writers<'a> {
         self.include(from)
             || (!self.include(to) && from.get(CellName::LABEL) == to.get(CellName::LABEL))
     }
+
+    /// Whether a replica that ends on a node with the labels `from` may leave its writes to one with the labels `to`. A
+    /// writer's must reach another writer, which would not take them from anybody else.
+    pub fn let_hand_over(self, from: &Labels, to: &Labels) -> bool {
+        self.include(to) || (!self.include(from) && self.let_pass(from, to))
+    }
 }
 
 /// Whether `spec` is a store that several sites share, and that has no `writers`.

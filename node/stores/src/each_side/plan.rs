@@ -35,7 +35,7 @@ pub struct Plan {
     pub(super) former_homes: BTreeSet<NodeId>,
     /// Some other nodes that have announced a replica.
     pub(super) holders: BTreeSet<NodeId>,
-    /// Some of them that are alive, and are writers or take this node's writes.
+    /// Some of them that are alive, and to which this node may hand its writes over.
     pub(super) live_holders: Vec<NodeId>,
     /// Other nodes that may have the data without having announced it yet.
     pub(super) witnesses: BTreeSet<NodeId>,
@@ -121,10 +121,7 @@ impl Plan {
         let alive = heeded.clone().filter(|one| one.is_alive).map(|one| one.node);
         let witnesses = alive.take(MAX_WITNESSES).chain(former_homes.iter().copied());
         let holders = heeded.filter(|one| one.serves && one.node != me);
-        let live_holders = holders.clone().filter(|one| {
-            one.is_alive
-                && (writers.include(one.labels) || writers.let_pass(desired.labels(), one.labels))
-        });
+        let live_holders = holders.clone().filter(|one| one.is_alive && writers.let_hand_over(desired.labels(), one.labels));
         let layout = replication.map(|it| Layout {
             has_holder: holders.clone().next().is_some(),
             ..Layout::with_port_call(&instance.store, it, writers, me, &eligible, &reached)
