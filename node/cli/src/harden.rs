@@ -113,7 +113,10 @@ impl HardeningPlan {
         let roster = fetch_roster(client).await?;
 
         let settings = roster.hardening.clone().unwrap_or_else(|| Hardening {
-            confirmed: members(&roster).filter_map(confirmation).collect(),
+            confirmed: members(&roster)
+                .filter_map(confirmation)
+                .chain(facts.revoked_claims.clone())
+                .collect(),
             ..Hardening::new([facts.site.clone()])
         });
         Ok(Self { roster, facts, settings })

@@ -167,6 +167,28 @@ fn hardening_strands_a_store_whose_only_node_has_left_for_a_site_that_is_not_cen
 }
 
 #[test]
+fn a_store_still_waits_for_its_revoked_home_after_the_hardening() {
+    let store =
+        StoreInstance::of("chain/shop".parse().unwrap(), Some("cell"), &labels(SOUTH)).unwrap();
+    let roles = [(store.clone(), HomeRole::Home)].into();
+    let claims = HomeClaims { labels: labels(SOUTH), roles, ..HomeClaims::default() };
+    let revoked = RecordKey::Revocation(Revoked::Node(id(SOUTH)));
+    let revocation = Revocation { reason: String::new(), retained: [].into() };
+    let mut records = vec![
+        write(AUTHORITY, membership(id(SOUTH), NOW)),
+        write(SOUTH, claims.to_record(id(SOUTH))),
+        write(AUTHORITY, (revoked, RecordBody::Revocation(revocation))),
+    ];
+
+    let confirmed = HomeDirectory::read(&records).claims_of_revoked(&rights(&records));
+    let settings = Hardening { confirmed, ..Hardening::new([site(OFFICE)]) };
+    records.push(write(AUTHORITY, (Hardening::key(), settings.to_body())));
+
+    let state = HomeDirectory::read(&records).state(&store, &Default::default());
+    assert_eq!(state, HomeState::Waiting(HomeWait::Revoked(id(SOUTH))));
+}
+
+#[test]
 fn a_pilot_or_three_sites_stop_an_upgrade_and_any_other_only_itself() {
     let rights = rights(&chain());
     let rollbacks: Vec<Record> = (0..SITES.len())

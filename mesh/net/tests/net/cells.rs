@@ -259,10 +259,11 @@ async fn a_hardened_mesh_sends_no_call_through_a_third_site_unless_that_is_centr
     let is_relayed = |view: &View| view.node(to).is_some_and(|it| it.via == Some(id(3)));
     until(&caller, "the third site relays", is_relayed).await;
 
-    let mut confirmed = [(1, "north"), (2, "south"), (3, "west")].map(|(number, cell)| MemberBinding {
-        labels: [("cell".into(), cell.into())].into(),
-        ..MemberBinding::new(id(number), None)
-    });
+    let mut confirmed =
+        [(1, "north"), (2, "south"), (3, "west")].map(|(number, cell)| MemberBinding {
+            labels: [("cell".into(), cell.into())].into(),
+            ..MemberBinding::new(id(number), None)
+        });
     confirmed.sort_by_key(|one| one.member);
     let call_with_central = async |site: &str| {
         let settings =

@@ -101,6 +101,8 @@ pub struct HardeningFacts {
     pub stick_offices: BTreeSet<CellName>,
     /// The parts of apps that no single site owns.
     pub shared: Vec<SharedPart>,
+    /// The claimed labels of the revoked nodes on which stores depend.
+    pub revoked_claims: Vec<MemberBinding>,
 }
 
 /// Changes to sites, which are checked together: if one is refused, none is made.

@@ -121,7 +121,9 @@ impl Plan {
         let alive = heeded.clone().filter(|one| one.is_alive).map(|one| one.node);
         let witnesses = alive.take(MAX_WITNESSES).chain(former_homes.iter().copied());
         let holders = heeded.filter(|one| one.serves && one.node != me);
-        let live_holders = holders.clone().filter(|one| one.is_alive && writers.let_hand_over(desired.labels(), one.labels));
+        let live_holders = holders
+            .clone()
+            .filter(|one| one.is_alive && writers.let_hand_over(desired.labels(), one.labels));
         let layout = replication.map(|it| Layout {
             has_holder: holders.clone().next().is_some(),
             ..Layout::with_port_call(&instance.store, it, writers, me, &eligible, &reached)

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{Hardening, ProviderSpec, StoreInstance};
+use wattle_contracts::record::{Hardening, MemberBinding, ProviderSpec, StoreInstance};
 use wattle_contracts::trust::NodeCertificate;
 
 use super::{HomeDirectory, HomeDirectoryBuilder};
+use crate::rights::{RESERVED_LABEL_PREFIX, Rights};
 
 impl<'a> HomeDirectoryBuilder<'a> {
     /// The stores that would lose their last home under these `settings`, each with that home.
@@ -50,5 +51,23 @@ impl<'a> HomeDirectoryBuilder<'a> {
         let app = self.apps.get(&instance.store.app);
         let spec = app.and_then(|app| app.providers.get(&instance.store.name));
         spec.is_none_or(ProviderSpec::is_elected)
+    }
+}
+
+impl HomeDirectory {
+    /// The labels that revoked nodes with a role have only claimed. The first hardening confirms them, so that their stores
+    /// keep waiting for an operator.
+    pub fn claims_of_revoked(&self, rights: &Rights) -> Vec<MemberBinding> {
+        let entries = self.revoked.iter().filter_map(|node| {
+            let (_, claims) = self.nodes.get(node).filter(|(_, it)| !it.roles.is_empty())?;
+            let bound = rights.bound_labels(*node);
+            let mut entry = rights.binding_to_change(*node);
+            entry.labels.clone_from(&claims.labels);
+            entry.labels.retain(|label, _| {
+                !bound.labels().contains_key(label) && !label.starts_with(RESERVED_LABEL_PREFIX)
+            });
+            (!entry.labels.is_empty()).then_some(entry)
+        });
+        entries.collect()
     }
 }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::record::{Hardening, OfflineSite};
 use wattle_contracts::wire::RELEASE_0_4;
-use wattle_mesh_core::homes::HomeDirectoryBuilder;
+use wattle_mesh_core::homes::{HomeDirectory, HomeDirectoryBuilder};
 use wattle_node_api::HardeningFacts;
 use wattle_node_base::state::NodeState;
 
@@ -38,6 +38,7 @@ pub(super) async fn describe(State(state): State<Arc<NodeState>>) -> Response {
         outdated: outdated.into_iter().map(|node| state.node_name(node)).collect(),
         stick_offices: offline.map(|(_, site)| site.via).collect(),
         shared: apps.flat_map(|app| roster.shared_parts(app)).collect(),
+        revoked_claims: HomeDirectory::read(records.iter()).claims_of_revoked(&mesh.rights()),
     };
     Json(facts).into_response()
 }
