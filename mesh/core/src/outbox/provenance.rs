@@ -296,7 +296,11 @@ impl OriginCheck<'_> {
             }
         }
 
-        outboxes.retain(|outbox| !is_confined || grants.may_serve(self.rights, &peer, *outbox));
+        // A store that is no outbox now may be the former or the future name of another site's.
+        outboxes.retain(|it| {
+            !is_confined
+                || (grants.is_outbox(it.store) && grants.may_serve(self.rights, &peer, *it))
+        });
         if is_confined && outboxes.is_empty() {
             return Err(OriginRefusal::Id(claim.publisher));
         }

@@ -139,6 +139,11 @@ impl MessageGrants {
         })
     }
 
+    /// Whether `store` is the outbox of a provider.
+    pub(super) fn is_outbox(&self, store: OwnerTag) -> bool {
+        self.stores.contains_key(&store)
+    }
+
     /// Whether `peer` may serve the instance of an outbox. The ids of a store that is not declared are nobody's.
     pub(super) fn may_serve(
         &self,

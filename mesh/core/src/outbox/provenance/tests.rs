@@ -267,6 +267,11 @@ fn an_id_without_an_owner_counts_within_an_outbox_that_its_sender_may_serve() {
     assert_eq!(scope(&hardened(), 1, None), within(1, true));
     assert_eq!(scope(&hardened(), 1, Some(2)), None);
 
+    let mut renamed = hardened();
+    renamed[SITES.len()] = declared(&CHAIN.replace("shop", "kiosk"), 1);
+    assert!(scope(&renamed, 1, None).is_some());
+    assert_eq!(scope(&renamed, 1, Some(2)), None);
+
     // A central sender, and a receiver that has not heard of the hardening, still find the confined entries.
     assert_eq!(scope(&hardened(), 0, Some(1)), within(1, false));
     assert_eq!(scope(&plain(), 1, Some(1)), within(1, false));
