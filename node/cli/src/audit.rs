@@ -210,11 +210,12 @@ impl Verify {
 fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
     let Verdict { node, first, last, hash, signatures, problems, more_problems, .. } = verdict;
     let mut text = format!(
-        "{node}: entries {first} to {last}, {signatures} checkpoints; the last one is {hash}\n"
+        "{node}: entries {first} to {last}, {signatures} signatures; the last one is {hash}\n"
     );
     if problems.is_empty() {
-        text.push_str(&format!("  {}\n", proven(verdict)));
-        if is_copy && *first > 1 {
+        let lacks_start = is_copy && *first > 1;
+        text.push_str(&format!("  {}\n", proven(verdict, lacks_start)));
+        if lacks_start {
             text.push_str("  not whole: the earlier entries are on another node of the office, were pruned, or have not arrived\n");
         }
     } else {
@@ -227,8 +228,8 @@ fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
 }
 
 /// What the signatures prove of a log without problems.
-fn proven(verdict: &Verdict) -> String {
-    let state = if verdict.first > 1 { "intact" } else { "whole" };
+fn proven(verdict: &Verdict, lacks_start: bool) -> String {
+    let state = if lacks_start { "intact" } else { "whole" };
     match verdict.signed_through {
         0 => "NOT SIGNED: the hashes match, but anybody could have written these entries".into(),
         signed if signed < verdict.last => {
@@ -333,7 +334,7 @@ mod tests {
     #[test]
     fn a_log_is_called_whole_only_as_far_as_it_is_signed() {
         let text = |signed_through| {
-            proven(&Verdict {
+            let verdict = Verdict {
                 node: NodeId::from_bytes([1; 32]),
                 first: 1,
                 last: 9,
@@ -342,7 +343,8 @@ mod tests {
                 signed_through,
                 problems: Vec::new(),
                 more_problems: 0,
-            })
+            };
+            proven(&verdict, false)
         };
         assert!(text(0).starts_with("NOT SIGNED"));
         assert!(text(4).contains("up to entry 4"));

@@ -214,7 +214,7 @@ async fn data_needs_a_right_on_the_socket_and_an_invitation_is_enough_on_a_lapto
     office.as_admin(&format!("{restore} --replace")).await.ok();
     node.written("store-accessed", |it| it["outcome"] == "done").await;
 
-    let refusals = node.verb("audit query --what refused --about vera".split(' ')).await.ok();
+    let refusals = node.verb("audit query --what refusals --about vera".split(' ')).await.ok();
     assert!(refusals.contains("api-refused") && !refusals.contains(other.public()), "{refusals}");
     assert_refused(node.verb(["audit", "query", "--what", "refusal"]).await, "api-refused");
 

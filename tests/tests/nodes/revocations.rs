@@ -102,7 +102,14 @@ async fn a_revocation_names_the_apps_stores_and_secrets_that_depend_on_the_key()
 
     // A shop's only till does not take its store to another site.
     let invite = mesh.invite(["--labels", "cell=north,role=till"]).await;
-    let flags = ["--data", south.data().to_str().unwrap(), "--invite", &invite.token];
+    let flags = [
+        "--data",
+        south.data().to_str().unwrap(),
+        "--invite",
+        &invite.token,
+        "--label",
+        "cell=north",
+    ];
     let alone = ["--no-mdns", "--host-directory", "off", "--listen", "127.0.0.1:0"];
     let refusal = failing_up(flags.into_iter().chain(alone)).await.refused();
     assert!(refusal.contains("`chain/shop` of cell=south would start empty"), "{refusal}");

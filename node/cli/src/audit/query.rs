@@ -13,12 +13,12 @@ use wattle_contracts::id::NodeId;
 use super::{Data, Log, last_in, moment, names};
 use crate::output::{print, rfc3339};
 
-/// The kind that also selects all other refusals.
-const REFUSED: &str = "refused";
+/// The value of `--what` that selects all kinds of refusal.
+const REFUSALS: &str = "refusals";
 
 #[derive(Args)]
 pub(crate) struct Query {
-    /// Only entries of this kind, such as `store-accessed`; `refused` selects all refusals. Repeatable.
+    /// Only entries of this kind, such as `store-accessed`; `refusals` selects all that was refused. Repeatable.
     #[arg(long, value_name = "NAME")]
     what: Vec<String>,
     /// Only entries that contain this text, such as an app or a key, or the node or operator with this name.
@@ -117,9 +117,10 @@ impl Query {
     fn check_kinds(&self, found: &[LogEntry]) -> Result<()> {
         for what in self.what.iter().map(String::as_str) {
             ensure!(
-                AuditEvent::KINDS.contains(&what)
+                what == REFUSALS
+                    || AuditEvent::KINDS.contains(&what)
                     || found.iter().any(|one| one.entry.what() == what),
-                "`{what}` is no kind of entry; --what takes: {}",
+                "`{what}` is no kind of entry; --what takes: {REFUSALS}, {}",
                 AuditEvent::KINDS.join(", ")
             );
         }
@@ -146,9 +147,9 @@ impl fmt::Display for LogEntry {
 
 fn is_of_kind(entry: &Entry, what: &str) -> bool {
     match entry.what() {
-        kind if what != REFUSED => kind == what,
+        kind if what != REFUSALS => kind == what,
         "call-denied" => true,
         "api-used" => entry.event.get("status").is_some_and(|status| *status == 403),
-        kind => kind.contains(REFUSED),
+        kind => kind.contains("refused"),
     }
 }

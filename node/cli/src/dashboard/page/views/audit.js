@@ -24,7 +24,7 @@ export function audit({ summary, place, ask }) {
       [n, moment(at), what, text]),
     h("h2", {}, "Commands"),
     commands(summary, [
-      ["Show what was refused", "access", "audit", "query", "--what", "refused", "--since", "2h"],
+      ["Show what was refused", "access", "audit", "query", "--what", "refusals", "--since", "2h"],
       ["Export the log", "access", "audit", "export", "--out", "audit.log"],
     ]),
   ];
