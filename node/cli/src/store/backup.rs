@@ -367,7 +367,10 @@ pub(super) async fn receive(
 }
 
 fn note_other_store(other: &str) {
-    eprintln!("note: the backup is of another store: {other}");
+    eprintln!(
+        "note: the backup is of another store: {other}. If it has replaced data by mistake: \
+         wattle store restore APP/STORE --undo, with the same --site"
+    );
 }
 
 /// The store of the backup in `file`, if that is known to differ from `store`, which has this `id`.
@@ -453,7 +456,8 @@ pub(super) fn note_inbox(app: Option<&App>, store: &ComponentId) {
     if subscriptions.any(|one| one.inbox.as_ref() == Some(&store.name)) {
         eprintln!(
             "note: {store} is an inbox. Its senders send the messages that it lacks again, if they \
-             still retain them; see: wattle message outbox"
+             still retain them; see: wattle message outbox. That list lacks the senders that are gone, \
+             such as a closed site or one without a machine: compare their totals yourself"
         );
     }
 }
