@@ -37,6 +37,10 @@ use super::store::moment::Moment;
 /// Timeout for a node to list its stores before it is revoked.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The warning before the advice to give up the data folder of a revoked node.
+pub(crate) const IF_REVOKED_BY_THIEF: &str =
+    "if a thief has revoked it with an admin's key, keep its data, and see: wattle help stolen-key";
+
 /// Permanently revoke the key of a node, invitation, publisher or operator. Its owner needs a new key to return.
 ///
 /// It shows what stops, and the stores and secrets that a node has. In a hardened mesh, a node's invitation is
@@ -123,7 +127,11 @@ impl Revoke {
             }
             let revocation = Revocation { reason: self.reason.clone(), retained: retained.clone() };
             let body = RecordBody::Revocation(revocation);
-            put(&client, &signer, RecordKey::Revocation(what), body).await?;
+            let written = put(&client, &signer, RecordKey::Revocation(what), body).await;
+            match what {
+                Revoked::Admin(_) => written.context("can't revoke the admin, which needs --key mesh.key")?,
+                _ => written?,
+            }
         }
         safeguards.sign_again(&client, &signer).await?;
         if let Some(invitation) = preview.invitation {

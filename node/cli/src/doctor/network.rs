@@ -10,6 +10,7 @@ use wattle_node_api::{
 
 use super::Finding;
 use crate::nodes::member_notices;
+use crate::revoke::IF_REVOKED_BY_THIEF;
 use crate::questions::first_few;
 
 /// The reachability of each tested peer and join address.
@@ -145,7 +146,7 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
     let refusals = nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh).map(|refusal| {
         let text = format!("{} refuses this node: {}", names.short(refusal.node), refusal.reason);
         let remedy = if Reason::NodeRevoked.matches(&refusal.reason) {
-            format!("that is permanent; to use this machine again: {REJOIN_AFTER_REVOCATION}")
+            format!("{IF_REVOKED_BY_THIEF}. Otherwise that is permanent; to use this machine again: {REJOIN_AFTER_REVOCATION}")
         } else {
             "renew its certificate (wattle mesh renew), or join with a new invitation; \
              see: wattle help expired-certificate"

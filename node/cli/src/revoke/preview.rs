@@ -60,6 +60,14 @@ impl Preview {
             self.advice.push("a key whose revocation ends is valid again: first repeat your own revocations with --key mesh.key".into());
         }
 
+        if keys.iter().any(|key| key.starts_with("app/")) {
+            self.advice.push(
+                "an app whose declaration ends stops at all sites, and keeps its data. Deploy it, and put its secrets, \
+                 with another operator's key; before the revocation, that avoids the outage"
+                    .into(),
+            );
+        }
+
         for key in keys {
             self.stops.push(match key.strip_prefix("revocation/") {
                 Some(revoked) => format!(

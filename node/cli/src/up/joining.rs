@@ -15,6 +15,7 @@ use wattle_node_daemon::process::DEFAULT_PORT;
 
 use super::background::POLL_INTERVAL;
 use crate::output::shown;
+use crate::revoke::IF_REVOKED_BY_THIEF;
 
 /// Timeout for an invited node to reach another one, after which the operator is told.
 const MEETING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -99,7 +100,7 @@ pub(super) fn check_not_revoked(nodes: &NodesReply) -> Result<()> {
     if nodes.revoked || (is_alone && nodes.is_told_revoked()) {
         bail!(
             "this node runs, but it was revoked, so no other node receives its writes. To use this machine \
-             again, {REJOIN_AFTER_REVOCATION}"
+             again, {REJOIN_AFTER_REVOCATION}. But {IF_REVOKED_BY_THIEF}"
         );
     }
 
