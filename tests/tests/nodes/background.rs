@@ -209,6 +209,10 @@ async fn a_refused_node_gets_the_reason_and_can_join_with_another_invitation() {
     };
     let refused = async || {
         b.up(&["--invite", used]).await.ok();
+        let elsewhere = invite(&["--labels", "role=till"]).await.ok();
+        let said = b.wattle(&["up", "-d", "--invite", token(&elsewhere)]).await.refused();
+        assert!(said.contains("was not used") && said.contains("role=till"), "{said}");
+
         let said = c.up(&["--invite", used]).await.refused();
         assert!(said.contains("used up") && said.contains("wattle invite"), "{said}");
 

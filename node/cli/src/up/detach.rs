@@ -65,13 +65,18 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             warn_of_edits(&complete, &data);
             let mesh: MeshId =
                 nodes.mesh.parse().context("the node's response has no valid mesh id")?;
+            let certificate = DataDir::open(&data)?.certificate()?;
+            let used_invitation = certificate.and_then(|it| it.invite_key());
             if let Some(said) = &complete.options.invite {
-                joining::joined_before(&nodes, mesh, &invite::read_token(said)?, &data)?;
+                let token = invite::read_token(said)?;
+                joining::joined_before(&nodes, mesh, &token, &data)?;
+                if used_invitation != Some(token.invitation.body.key) {
+                    joining::check_has_labels(&nodes, &token)?;
+                }
             }
             let authority = user_keys.mesh_key()?.filter(|authority| authority.mesh() == mesh);
             let authority = authority.map(|authority| (authority, user_keys.mesh_key_path()));
-            let certificate = DataDir::open(&data)?.certificate()?;
-            let is_guest = certificate.is_some_and(|it| it.invite_key().is_some());
+            let is_guest = used_invitation.is_some();
             (nodes, Admission { mesh, authority, is_new_mesh: false, is_guest, invited_to: None })
         }
         None => {

@@ -14,7 +14,7 @@ use wattle_node_api::{Client, MemberStatus, NodesReply, REJOIN_AFTER_REVOCATION,
 use wattle_node_daemon::process::DEFAULT_PORT;
 
 use super::background::POLL_INTERVAL;
-use crate::output::shown;
+use crate::output::{labels, shown};
 use crate::revoke::IF_REVOKED_BY_THIEF;
 
 /// Timeout for an invited node to reach another one, after which the operator is told.
@@ -206,6 +206,21 @@ pub(super) fn joined_before(
         bail!(
             "this node is already running, and is connected to no other; to join with this \
              invitation: wattle node leave, then repeat this command"
+        );
+    }
+    Ok(())
+}
+
+/// Fails unless the running node has the labels of an invitation that it has not used.
+pub(super) fn check_has_labels(nodes: &NodesReply, token: &Token) -> Result<()> {
+    let own = nodes.nodes.iter().find(|node| node.is_self);
+    let mut missing = token.invitation.body.labels.clone();
+    missing.retain(|key, value| own.and_then(|own| own.labels.get(key)) != Some(&*value));
+    if !missing.is_empty() {
+        bail!(
+            "the invitation was not used: this node is already running, without {}. To join with \
+             it: wattle node leave, then repeat this command",
+            shown(&labels(&missing))
         );
     }
     Ok(())
