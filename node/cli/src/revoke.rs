@@ -129,7 +129,9 @@ impl Revoke {
             let body = RecordBody::Revocation(revocation);
             let written = put(&client, &signer, RecordKey::Revocation(what), body).await;
             match what {
-                Revoked::Admin(_) => written.context("can't revoke the admin, which needs --key mesh.key")?,
+                Revoked::Admin(_) => {
+                    written.context("can't revoke the admin, which needs --key mesh.key")?
+                }
                 _ => written?,
             }
         }

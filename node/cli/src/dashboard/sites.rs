@@ -37,6 +37,8 @@ struct SiteSummary<'a> {
     version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<u64>,
+    #[serde(skip_serializing_if = "is_false")]
+    vacant: bool,
     waiting: u64,
     parked: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -77,6 +79,7 @@ impl<'a> HealthSummary<'a> {
             attention: site.needs_attention,
             version: site.version(),
             since: site.last_contact,
+            vacant: site.nodes.is_empty(),
             waiting: site.waiting,
             parked: site.parked,
             notes: site.notes.iter().map(ToString::to_string).collect(),

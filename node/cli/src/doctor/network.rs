@@ -10,8 +10,8 @@ use wattle_node_api::{
 
 use super::Finding;
 use crate::nodes::member_notices;
-use crate::revoke::IF_REVOKED_BY_THIEF;
 use crate::questions::first_few;
+use crate::revoke::IF_REVOKED_BY_THIEF;
 
 /// The reachability of each tested peer and join address.
 pub(super) fn peers(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {

@@ -68,6 +68,8 @@ export interface SiteInfo {
   version?: string;
   /** The last contact, in milliseconds since 1970, if there is none now. */
   since?: number;
+  /** Whether it has no machine. */
+  vacant?: boolean;
   waiting?: number;
   parked?: number;
   notes?: string[];

@@ -59,7 +59,7 @@ function contact(name, site) {
     if (isSilent(site)) return many ? `was ${count(many)}` : usual("unknown");
     return many ? h("span", { class: kind }, count(many)) : usual("0");
   };
-  const last = isSilent(site) ? (site.since ? minute(site.since) : "unknown") : usual(name === "-" ? "–" : "now");
+  const last = isSilent(site) ? (site.since ? minute(site.since) : "unknown") : usual(name === "-" || site.vacant ? "–" : "now");
   return [last, number(site.waiting, "waits"), number(site.parked, "bad")];
 }
 
