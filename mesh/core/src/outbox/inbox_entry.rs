@@ -3,7 +3,7 @@
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::message::{
-    Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp,
+    Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, OwnerTag, Stamp,
 };
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::UnixMillis;
@@ -73,6 +73,8 @@ pub fn inbox_entry(
     // A lookup changes nothing for other senders, so the log's word is enough for it.
     let lacks_owner = after.iter().chain([id]).any(|it| IdOwner::of(it.publisher).is_none());
     let claimed = formerly.outboxes.iter().take(OutboxTag::MAX_PER_LOG).filter(|_| lacks_owner);
+    let recorded_under = |outbox: &OutboxTag| desired.message_grants().inbox_tag(*outbox);
+
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
     let declared = subscriptions.map(|it| {
         (Group::new(group.app.clone(), it.group.clone()).to_string(), it.component.to_string())
@@ -92,8 +94,8 @@ pub fn inbox_entry(
             .flat_map(|former| named.iter().map(|id| key(former, *id)))
             .collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
-        outboxes: scope.outboxes.iter().chain(claimed).copied().collect(),
-        confined_to: scope.outboxes.iter().copied().filter(|_| scope.is_confined).collect(),
+        outboxes: scope.outboxes.iter().chain(claimed).map(recorded_under).collect(),
+        confined_to: scope.outboxes.iter().filter(|_| scope.is_confined).map(recorded_under).collect(),
         is_late,
     }))
 }
@@ -137,6 +139,13 @@ fn key(group: &Group, id: MessageId) -> InboxKey {
     }
 }
 
+/// The tag under which an inbox has the ids of `outbox`. All outboxes of one site share it, since a backup from before its
+/// log's first write does not say which of them it is from.
+fn recorded_under(outbox: &OutboxTag) -> OutboxTag {
+    let is_shared = outbox.site == OwnerTag::of_name("");
+    if is_shared { *outbox } else { OutboxTag { store: OwnerTag::default(), ..*outbox } }
+}
+
 fn number(sequence: u64) -> i64 {
     i64::try_from(sequence).unwrap_or(i64::MAX)
 }
@@ -149,6 +158,14 @@ mod tests {
 
     use super::*;
     use crate::routing::fixture;
+
+    #[test]
+    fn only_the_outboxes_of_one_site_share_their_ids() {
+        let tag = |store, site| recorded_under(&OutboxTag::new(store, site));
+        assert_eq!(tag("chain/shop", "north"), tag("chain/kiosk", "north"));
+        assert_ne!(tag("chain/shop", "north"), tag("chain/shop", "south"));
+        assert_ne!(tag("chain/shop", ""), tag("chain/kiosk", ""));
+    }
 
     #[test]
     fn a_group_of_another_version_is_not_taken_for_one_without_an_inbox() {
