@@ -1,6 +1,6 @@
 //! `wattle mesh harden`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use anyhow::{Result, bail, ensure};
@@ -10,7 +10,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Hardening, MemberBinding, StoreInstance};
 use wattle_mesh_core::roster::{SharedKind, SharedPart};
-use wattle_node_api::{Client, HardeningFacts, MemberInfo, SitesReply};
+use wattle_node_api::{Client, HardeningFacts, MemberInfo, MemberStatus, SitesReply};
 
 use crate::NodeArgs;
 use crate::operator::{Signer, put};
@@ -64,6 +64,9 @@ impl Harden {
             plan.check_homes(&client).await?;
             let signer = self.signer.read(&self.node)?;
             self.consent.ask(&plan.consequences())?;
+            if plan.roster.hardening.is_none() {
+                plan.add_absent(&fetch_roster(&client).await?);
+            }
             plan.sign(&client, &signer).await?;
         } else {
             plan.exposure().lines().for_each(|line| eprintln!("{}", shown(line)));
@@ -179,6 +182,21 @@ impl HardeningPlan {
         )
     }
 
+    /// Records the bound labels of the members that are away `now`. One may take another site's invitation before it hears
+    /// of the hardening, and its stores must then wait for it.
+    fn add_absent(&mut self, now: &SitesReply) {
+        let confirmed = std::mem::take(&mut self.settings.confirmed);
+        let mut entries: BTreeMap<_, _> = confirmed.into_iter().map(|it| (it.member, it)).collect();
+
+        for absent in members(now).filter(|it| it.status != Some(MemberStatus::Alive)) {
+            let MemberBinding { member, invitation, .. } = absent.binding;
+            let entry =
+                entries.entry(member).or_insert_with(|| MemberBinding::new(member, invitation));
+            entry.labels.extend(absent.labels.clone());
+        }
+        self.settings.confirmed = entries.into_values().collect();
+    }
+
     fn consequences(&self) -> String {
         let mut text = String::new();
         if self.roster.hardening.is_none() {
@@ -191,7 +209,10 @@ impl HardeningPlan {
             let name = member.map_or_else(|| "a former member".into(), member_name);
             format!("{name} {}: {}", claim.member.short(), labels(&claim.labels))
         });
-        text += &section("These nodes keep labels that no invitation gave them:", claims);
+        text += &section(
+            "The hardening binds these labels. Check them, since nodes may have claimed them:",
+            claims,
+        );
 
         text += &self.exposure();
         let _ = writeln!(text, "The settings will be: {}.", self.summary());

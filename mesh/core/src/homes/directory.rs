@@ -134,12 +134,18 @@ impl<'a> HomeDirectoryBuilder<'a> {
         }
 
         if let Some(hardening) = &self.hardening {
-            let foreign = this.foreign_roles(|node, instance| {
+            let has_say = |node: NodeId, instance: &StoreInstance| {
                 this.invited.get(&node).or_else(|| uninvited.get(&node)).is_some_and(|bound| {
                     bound.may_hold(instance, self.apps.get(&instance.store.app).copied())
                         || bound.site().is_some_and(|site| hardening.central.contains(&site))
                 })
+            };
+            let reinvited = hardening.confirmed.iter().filter(|entry| {
+                self.certificates.get(&entry.member).is_some_and(|it| !entry.applies_to(it))
             });
+            let former_labels = reinvited.map(|it| (this.present(it.member), &it.labels)).collect();
+
+            let foreign = this.foreign_roles(has_say, &former_labels);
             for (node, instance) in foreign.into_iter().filter(|(node, _)| Some(*node) != me) {
                 if let Some((_, claims)) = this.nodes.get_mut(&node) {
                     Arc::make_mut(claims).roles.remove(&instance);
@@ -353,23 +359,38 @@ impl HomeDirectory {
 
     /// The roles of the nodes that have no say in a store. A home that was given other labels still has the data, so its role
     /// stays while a node that `has_say` follows it.
+    ///
+    /// A home may also have taken a new invitation before it heard of the hardening. Its role stays at the site of its
+    /// `former_labels`, until that has another home.
     fn foreign_roles(
         &self,
         has_say: impl Fn(NodeId, &StoreInstance) -> bool,
+        former_labels: &BTreeMap<NodeId, &Labels>,
     ) -> Vec<(NodeId, StoreInstance)> {
         let mut foreign = Vec::new();
         let mut followed = BTreeSet::new();
+        let mut with_home = BTreeSet::new();
         for (node, (_, claims)) in &self.nodes {
             for (instance, role) in &claims.roles {
                 if !has_say(*node, instance) {
                     foreign.push((*node, instance));
                 } else if let HomeRole::Follower(home) | HomeRole::Gave { to: home, .. } = role {
                     followed.insert((self.present(*home), instance));
+                } else if *role == HomeRole::Home && !self.is_gone(*node) {
+                    with_home.insert(instance);
                 }
             }
         }
 
-        foreign.retain(|role| !followed.contains(role));
+        let is_last_home = |node: NodeId, instance: &StoreInstance| {
+            let former = instance.site.as_ref().zip(former_labels.get(&node));
+            former.is_some_and(|(site, labels)| site.contains(labels))
+                && self.role(node, instance) == Some(HomeRole::Home)
+                && !with_home.contains(instance)
+        };
+        foreign.retain(|&(node, instance)| {
+            !followed.contains(&(node, instance)) && !is_last_home(node, instance)
+        });
         foreign.into_iter().map(|(node, instance)| (node, instance.clone())).collect()
     }
 

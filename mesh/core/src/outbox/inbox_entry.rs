@@ -3,7 +3,7 @@
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::message::{
-    Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, OwnerTag, Stamp,
+    Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp,
 };
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::UnixMillis;
@@ -94,8 +94,18 @@ pub fn inbox_entry(
             .flat_map(|former| named.iter().map(|id| key(former, *id)))
             .collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
-        outboxes: scope.outboxes.iter().chain(claimed).map(recorded_under).collect(),
-        confined_to: scope.outboxes.iter().filter(|_| scope.is_confined).map(recorded_under).collect(),
+        outboxes: scope
+            .outboxes
+            .iter()
+            .chain(claimed)
+            .flat_map(|it| [*it, recorded_under(it)])
+            .collect(),
+        confined_to: scope
+            .outboxes
+            .iter()
+            .filter(|_| scope.is_confined)
+            .map(recorded_under)
+            .collect(),
         is_late,
     }))
 }
@@ -139,13 +149,6 @@ fn key(group: &Group, id: MessageId) -> InboxKey {
     }
 }
 
-/// The tag under which an inbox has the ids of `outbox`. All outboxes of one site share it, since a backup from before its
-/// log's first write does not say which of them it is from.
-fn recorded_under(outbox: &OutboxTag) -> OutboxTag {
-    let is_shared = outbox.site == OwnerTag::of_name("");
-    if is_shared { *outbox } else { OutboxTag { store: OwnerTag::default(), ..*outbox } }
-}
-
 fn number(sequence: u64) -> i64 {
     i64::try_from(sequence).unwrap_or(i64::MAX)
 }
@@ -158,14 +161,6 @@ mod tests {
 
     use super::*;
     use crate::routing::fixture;
-
-    #[test]
-    fn only_the_outboxes_of_one_site_share_their_ids() {
-        let tag = |store, site| recorded_under(&OutboxTag::new(store, site));
-        assert_eq!(tag("chain/shop", "north"), tag("chain/kiosk", "north"));
-        assert_ne!(tag("chain/shop", "north"), tag("chain/shop", "south"));
-        assert_ne!(tag("chain/shop", ""), tag("chain/kiosk", ""));
-    }
 
     #[test]
     fn a_group_of_another_version_is_not_taken_for_one_without_an_inbox() {

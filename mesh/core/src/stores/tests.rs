@@ -411,7 +411,7 @@ fn a_handover_stays_finished_until_the_selectors_change() {
         for (number, on) in (0..).zip(versions) {
             let mut app = App::new(name.clone());
             app.providers.insert(shared.store.name.clone(), spec(on));
-            let body = RecordBody::App(Box::new(app));
+            let body = RecordBody::of_app(app);
             let record =
                 Record::sign(&key, RecordKey::App(name.clone()), time(number), body).unwrap();
             let (slot, kept) = AppVersion::new(number, &record).to_record(name);

@@ -5,10 +5,12 @@ mod replication;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wattle_contracts::id::{CellName, Labels, MeshId, NodeId};
+use wattle_contracts::id::{CellName, InviteKey, Labels, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::*;
-use wattle_contracts::trust::{KeyRotationChain, NodeCertificate, UnixMillis};
+use wattle_contracts::trust::{
+    Invitation, InvitationBody, Invited, KeyRotationChain, NodeCertificate, UnixMillis,
+};
 use wattle_mesh_core::bundles::{Lacking, Route, record_tags};
 use wattle_mesh_core::clock::OtherClocks;
 use wattle_mesh_core::homes::{HomeDirectory, HomeDirectoryBuilder, HomeState, HomeWait};
@@ -58,6 +60,23 @@ fn membership(node: NodeId, issued: UnixMillis) -> (RecordKey, RecordBody) {
         RecordKey::Membership(node),
         RecordBody::Membership(Box::new(MembershipRecord { first_certificate })),
     )
+}
+
+/// The certificate with which `node` joins again, with these `labels`.
+fn reinvited(node: usize, labels: Labels) -> NodeCertificate {
+    let secret = key(40);
+    let body = InvitationBody {
+        mesh: mesh(),
+        key: InviteKey::from_bytes(secret.public()),
+        invited: Invited::Node,
+        labels,
+        uses: 1,
+        issued: NOW,
+        expires: NOW.plus(DAY),
+        certificate_lifetime: None,
+    };
+    let invitation = Invitation::sign(&key(AUTHORITY), body).unwrap();
+    NodeCertificate::by_invitation(invitation, &secret, &key(node), NOW).unwrap()
 }
 
 /// The records of a mesh with these `members` and the central site `hq`. The last one hardens it.
@@ -164,6 +183,33 @@ fn hardening_strands_a_store_whose_only_node_has_left_for_a_site_that_is_not_cen
     assert!(stranded(&[moved, (SOUTH, HomeRole::Follower(id(LIAR)))]).is_empty());
     assert!(stranded(&[moved, (SOUTH, HomeRole::Home)]).is_empty());
     assert!(stranded(&[(OFFICE, HomeRole::Home)]).is_empty());
+}
+
+#[test]
+fn a_site_waits_for_a_home_that_took_an_invitation_before_it_heard_of_the_hardening() {
+    let store =
+        StoreInstance::of("chain/shop".parse().unwrap(), Some("cell"), &labels(LIAR)).unwrap();
+    let home = |node, labels| {
+        let roles = [(store.clone(), HomeRole::Home)].into();
+        write(node, HomeClaims { labels, roles, ..HomeClaims::default() }.to_record(id(node)))
+    };
+    let state =
+        |records: &[Record]| HomeDirectory::read(records).state(&store, &Default::default());
+    let mut records = chain();
+    records.push(home(LIAR, labels(LIAR)));
+
+    // With the record of the hardening, it would have refused.
+    let first_certificate = reinvited(LIAR, labels(SOUTH));
+    let stranded = HomeDirectoryBuilder::of(&records).stranded_by_invitation(&first_certificate);
+    assert_eq!(stranded, [(store.clone(), id(LIAR))]);
+
+    let body = RecordBody::Membership(Box::new(MembershipRecord { first_certificate }));
+    records[LIAR] = write(LIAR, (RecordKey::Membership(id(LIAR)), body));
+    assert_eq!(state(&records), HomeState::Waiting(HomeWait::Relabelled(id(LIAR))));
+
+    let neighbour = LIAR + 1;
+    records.push(home(neighbour, labels(neighbour)));
+    assert_eq!(state(&records), HomeState::Home(id(neighbour)));
 }
 
 #[test]

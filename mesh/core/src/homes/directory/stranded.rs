@@ -32,6 +32,14 @@ impl<'a> HomeDirectoryBuilder<'a> {
             }
         }
         self.certificates.insert(certificate.body.node, certificate);
+
+        // With its confirmed labels, its site would wait instead of starting empty. That is refused too.
+        if let Some(hardening) = &mut self.hardening {
+            hardening.confirmed.retain(|entry| {
+                before.present(entry.member) != certificate.body.node
+                    || entry.applies_to(certificate)
+            });
+        }
         self.stranded_since(&before)
     }
 
