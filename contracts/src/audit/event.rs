@@ -195,7 +195,7 @@ pub enum AuditEvent {
         part: String,
         /// The key-value operation, or the kinds of the SQL statements.
         operation: String,
-        /// How far it has come; none in an entry of Wattle 0.3.
+        /// The outcome; none in an entry of Wattle 0.3.
         #[serde(skip_serializing_if = "Option::is_none")]
         outcome: Option<AccessOutcome>,
         /// The operator; none for a user of this node's socket, and in a mesh without operators.
@@ -279,7 +279,7 @@ pub enum AuditEvent {
     },
 }
 
-/// How far an access to a store has come.
+/// The outcome of an access to a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessOutcome {

@@ -227,7 +227,7 @@ fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
     text
 }
 
-/// What the signatures prove of a log without problems.
+/// The signature status of a log without problems.
 fn proven(verdict: &Verdict, lacks_start: bool) -> String {
     let state = if lacks_start { "intact" } else { "whole" };
     match verdict.signed_through {

@@ -75,7 +75,7 @@ pub struct Arrival {
     pub stamp: Stamp,
     /// Whether it is a row of a log, which can send it again.
     pub is_row: bool,
-    /// The groups that may have handled it in the place of this one, and the stores that may have sent it.
+    /// The groups that may have handled it instead of this one, and the stores that may have sent it.
     pub formerly: Formers,
     /// What that log has added for this delivery.
     pub log: Option<FromLog>,

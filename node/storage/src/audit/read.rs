@@ -250,7 +250,8 @@ fn begin(header: Header, name: &str, reading: &mut Option<(AuditReport, Chain)>)
     if report.node != node {
         report.problem(format!("{name}: it belongs to the log of another node, {node}"));
     } else if chain.head() != after {
-        let (ends, begins) = (chain.head().number, after.number.saturating_add(1));
+        let ends = chain.head().number;
+        let begins = after.number.saturating_add(1);
         let problem = if ends.saturating_add(1) == begins {
             format!("{name}: it does not continue the hash chain of the previous file")
         } else {

@@ -305,7 +305,8 @@ impl<'a> Situation<'a> {
     ) -> SiteTrial {
         let Choice { target, setback, lacks, .. } = choice;
         let ValueChooser { shelf, known, .. } = *chooser;
-        let (name, unit) = (&self.app.name, self.unit.unit().clone());
+        let name = &self.app.name;
+        let unit = self.unit.unit().clone();
         // A node that has no record of a version or of its values leaves it to the others of its unit.
         let nothing = App::new(name.clone());
         let find = |version: Option<&SiteVersion>| {
@@ -313,13 +314,15 @@ impl<'a> Situation<'a> {
             let known = version.and_then(|version| shelf.find(&version.id));
             known.unwrap_or(KnownVersion { app: &nothing, at, policy: None })
         };
-        let (new, old) = (find(Some(&target)), find(base.as_ref()));
+        let new = find(Some(&target));
+        let old = find(base.as_ref());
         let filled = |app: &App, version: Option<&SiteVersion>| {
             let app =
                 version.and_then(|version| known.fill(&with_homes(app, self.app), &version.values));
             app.unwrap_or_else(|| nothing.clone())
         };
-        let (app, previous) = (filled(new.app, Some(&target)), filled(old.app, base.as_ref()));
+        let app = filled(new.app, Some(&target));
+        let previous = filled(old.app, base.as_ref());
         let newest = version_id(self.app, self.at);
         let is_at_newest =
             target.id == newest || setback.as_ref().is_some_and(|one| one.version.id == newest);
@@ -336,7 +339,8 @@ impl<'a> Situation<'a> {
             policy.healthy_after_millis = 0;
         }
         // The time counts from when the unit begins, and no failure in it is too late.
-        let (id, deadline) = (target.trial(&unit), UnixMillis(u64::MAX));
+        let id = target.trial(&unit);
+        let deadline = UnixMillis(u64::MAX);
         let is_behind = self.held.iter().any(|(is_own, _)| *is_own)
             && self.verdicts.get(me, name).is_none_or(|own| own.update != id);
         // A trial with something to roll back to was admitted by this unit's own rules.
