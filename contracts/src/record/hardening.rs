@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Kept, MemberBinding, Open, OtherKey, Record, RecordBody, RecordKey, Right};
-use crate::id::{CellName, LocalName, NodeId};
+use super::{Kept, MemberBinding, Open, OtherKey, Record, RecordBody, RecordKey, Right, StoreSite};
+use crate::id::{CellName, Labels, LocalName, NodeId};
 
 const KIND: &str = "hardening";
 
@@ -20,8 +20,12 @@ pub struct Hardening {
     pub stop_after: u32,
     /// The labels that members had only claimed until then, in the order of their ids. Records of their own could arrive
     /// later than this one, and the members would be without their labels meanwhile.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "sorted_by_member")]
     pub confirmed: Vec<MemberBinding>,
+    /// The labels that were bound until then, each set with the first ids of its members. A member may take another site's
+    /// invitation before it gets this record, and the stores that it has must then wait for it.
+    #[serde(default)]
+    pub bound: Vec<(Labels, BTreeSet<NodeId>)>,
 }
 
 impl Hardening {
@@ -31,13 +35,20 @@ impl Hardening {
     /// The default settings, with these central sites.
     pub fn new(central: impl IntoIterator<Item = CellName>) -> Self {
         let central = central.into_iter().collect();
-        Self { central, stop_after: Self::STOP_AFTER, confirmed: Vec::new() }
+        Self { central, stop_after: Self::STOP_AFTER, confirmed: Vec::new(), bound: Vec::new() }
     }
 
     /// The confirmed labels of the member with the first id `member`.
     pub fn confirmed_of(&self, member: NodeId) -> Option<&MemberBinding> {
         let index = self.confirmed.binary_search_by_key(&member, |one| one.member).ok()?;
         self.confirmed.get(index)
+    }
+
+    /// Whether the member with the first id `member` belonged to `site` at the hardening.
+    pub fn was_at(&self, member: NodeId, site: &StoreSite) -> bool {
+        let bound = self.bound.iter().filter(|(_, members)| members.contains(&member));
+        let confirmed = self.confirmed_of(member).map(|entry| &entry.labels);
+        bound.map(|(labels, _)| labels).chain(confirmed).any(|labels| site.contains(labels))
     }
 
     /// The key of its record.
@@ -67,8 +78,12 @@ impl Hardening {
             return None;
         }
 
-        let mut hardening = serde_json::from_slice(&open.bytes).unwrap_or_else(|_| Self::new([]));
-        hardening.confirmed.sort_by_key(|one| one.member);
-        Some(hardening)
+        Some(serde_json::from_slice(&open.bytes).unwrap_or_else(|_| Self::new([])))
     }
+}
+
+fn sorted_by_member<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<MemberBinding>, D::Error> {
+    let mut entries = Vec::<MemberBinding>::deserialize(from)?;
+    entries.sort_by_key(|entry| entry.member);
+    Ok(entries)
 }

@@ -6,11 +6,11 @@ use std::fmt::Write as _;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde_json::json;
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Hardening, MemberBinding, StoreInstance};
 use wattle_mesh_core::roster::{SharedKind, SharedPart};
-use wattle_node_api::{Client, HardeningFacts, MemberInfo, MemberStatus, SitesReply};
+use wattle_node_api::{Client, HardeningFacts, MemberInfo, SitesReply};
 
 use crate::NodeArgs;
 use crate::operator::{Signer, put};
@@ -65,7 +65,9 @@ impl Harden {
             let signer = self.signer.read(&self.node)?;
             self.consent.ask(&plan.consequences())?;
             if plan.roster.hardening.is_none() {
-                plan.add_absent(&fetch_roster(&client).await?);
+                // Members may have joined or changed their sites while the question waited.
+                let now = fetch_roster(&client).await?;
+                plan.settings.bound = bound_labels(members(&plan.roster).chain(members(&now)));
             }
             plan.sign(&client, &signer).await?;
         } else {
@@ -182,21 +184,6 @@ impl HardeningPlan {
         )
     }
 
-    /// Records the bound labels of the members that are away `now`. One may take another site's invitation before it hears
-    /// of the hardening, and its stores must then wait for it.
-    fn add_absent(&mut self, now: &SitesReply) {
-        let confirmed = std::mem::take(&mut self.settings.confirmed);
-        let mut entries: BTreeMap<_, _> = confirmed.into_iter().map(|it| (it.member, it)).collect();
-
-        for absent in members(now).filter(|it| it.status != Some(MemberStatus::Alive)) {
-            let MemberBinding { member, invitation, .. } = absent.binding;
-            let entry =
-                entries.entry(member).or_insert_with(|| MemberBinding::new(member, invitation));
-            entry.labels.extend(absent.labels.clone());
-        }
-        self.settings.confirmed = entries.into_values().collect();
-    }
-
     fn consequences(&self) -> String {
         let mut text = String::new();
         if self.roster.hardening.is_none() {
@@ -288,6 +275,21 @@ fn confirmation(member: &MemberInfo) -> Option<MemberBinding> {
     entry.labels.clone_from(&member.binding.labels);
     entry.labels.extend(member.claimed.clone());
     (entry.invitation.is_none() || !entry.labels.is_empty()).then_some(entry)
+}
+
+/// The members by their bound labels. One that is moving may still have the data of the site that it leaves.
+fn bound_labels<'a>(members: impl Iterator<Item = &'a MemberInfo>) -> Vec<(Labels, BTreeSet<NodeId>)> {
+    let mut bound = BTreeMap::<_, BTreeSet<_>>::new();
+    for MemberInfo { labels, binding, .. } in members.filter(|it| !it.labels.is_empty()) {
+        bound.entry(labels.clone()).or_default().insert(binding.member);
+
+        for site in binding.former_sites.difference(&binding.barred_sites) {
+            let mut former = labels.clone();
+            former.insert(CellName::LABEL.into(), site.to_string());
+            bound.entry(former).or_default().insert(binding.member);
+        }
+    }
+    bound.into_iter().collect()
 }
 
 /// The `items` below their heading; nothing if there are none.

@@ -134,18 +134,26 @@ impl<'a> HomeDirectoryBuilder<'a> {
         }
 
         if let Some(hardening) = &self.hardening {
+            let bound_of = |node: NodeId| this.invited.get(&node).or_else(|| uninvited.get(&node));
             let has_say = |node: NodeId, instance: &StoreInstance| {
-                this.invited.get(&node).or_else(|| uninvited.get(&node)).is_some_and(|bound| {
+                bound_of(node).is_some_and(|bound| {
                     bound.may_hold(instance, self.apps.get(&instance.store.app).copied())
                         || bound.site().is_some_and(|site| hardening.central.contains(&site))
                 })
             };
-            let reinvited = hardening.confirmed.iter().filter(|entry| {
-                self.certificates.get(&entry.member).is_some_and(|it| !entry.applies_to(it))
-            });
-            let former_labels = reinvited.map(|it| (this.present(it.member), &it.labels)).collect();
 
-            let foreign = this.foreign_roles(has_say, &former_labels);
+            let first_ids: BTreeMap<NodeId, NodeId> =
+                self.certificates.keys().map(|first| (this.present(*first), *first)).collect();
+            let had_say = |node: NodeId, instance: &StoreInstance| {
+                // A move has handed the data over.
+                let is_moved = bound_of(node)
+                    .zip(instance.cell())
+                    .is_some_and(|(bound, site)| bound.is_moved_from(&site));
+                let former = first_ids.get(&node).zip(instance.site.as_ref());
+                !is_moved && former.is_some_and(|(first, site)| hardening.was_at(*first, site))
+            };
+
+            let foreign = this.foreign_roles(has_say, had_say);
             for (node, instance) in foreign.into_iter().filter(|(node, _)| Some(*node) != me) {
                 if let Some((_, claims)) = this.nodes.get_mut(&node) {
                     Arc::make_mut(claims).roles.remove(&instance);
@@ -360,12 +368,12 @@ impl HomeDirectory {
     /// The roles of the nodes that have no say in a store. A home that was given other labels still has the data, so its role
     /// stays while a node that `has_say` follows it.
     ///
-    /// A home may also have taken a new invitation before it heard of the hardening. Its role stays at the site of its
-    /// `former_labels`, until that has another home.
+    /// A home may also have taken a new invitation before it heard of the hardening. If it `had_say` in a site's store until
+    /// then, its role stays until that has another home. A shared store needs no such rule, since all nodes follow its home.
     fn foreign_roles(
         &self,
         has_say: impl Fn(NodeId, &StoreInstance) -> bool,
-        former_labels: &BTreeMap<NodeId, &Labels>,
+        had_say: impl Fn(NodeId, &StoreInstance) -> bool,
     ) -> Vec<(NodeId, StoreInstance)> {
         let mut foreign = Vec::new();
         let mut followed = BTreeSet::new();
@@ -383,10 +391,9 @@ impl HomeDirectory {
         }
 
         let is_last_home = |node: NodeId, instance: &StoreInstance| {
-            let former = instance.site.as_ref().zip(former_labels.get(&node));
-            former.is_some_and(|(site, labels)| site.contains(labels))
-                && self.role(node, instance) == Some(HomeRole::Home)
+            self.role(node, instance) == Some(HomeRole::Home)
                 && !with_home.contains(instance)
+                && had_say(node, instance)
         };
         foreign.retain(|&(node, instance)| {
             !followed.contains(&(node, instance)) && !is_last_home(node, instance)

@@ -213,6 +213,45 @@ fn a_site_waits_for_a_home_that_took_an_invitation_before_it_heard_of_the_harden
 }
 
 #[test]
+fn the_site_of_a_former_invitation_waits_for_its_home_unless_an_admin_has_moved_that() {
+    let store_at = |node| {
+        StoreInstance::of("chain/shop".parse().unwrap(), Some("cell"), &labels(node)).unwrap()
+    };
+    let roles = [LIAR, OFFICE].map(|node| (store_at(node), HomeRole::Home)).into();
+    let claims = HomeClaims { labels: labels(LIAR), roles, ..HomeClaims::default() };
+    let bound = vec![(labels(LIAR), [id(LIAR)].into()), (labels(OFFICE), [id(OFFICE)].into())];
+    let settings = Hardening { bound, ..Hardening::new([site(OFFICE)]) };
+    let invited_to = |site| {
+        let first_certificate = reinvited(LIAR, labels(site));
+        let body = RecordBody::Membership(Box::new(MembershipRecord { first_certificate }));
+        vec![
+            write(LIAR, (RecordKey::Membership(id(LIAR)), body)),
+            write(LIAR, claims.to_record(id(LIAR))),
+            write(AUTHORITY, (Hardening::key(), settings.to_body())),
+        ]
+    };
+    let held = |records: &[Record]| -> Vec<StoreInstance> {
+        HomeDirectory::read(records).holders().map(|(instance, _)| instance.clone()).collect()
+    };
+
+    assert_eq!(held(&invited_to(SOUTH)), [store_at(LIAR)]);
+
+    let mut records = invited_to(LIAR);
+    let certificate = reinvited(LIAR, labels(SOUTH));
+    let stranded = HomeDirectoryBuilder::of(&records).stranded_by_invitation(&certificate);
+    assert_eq!(stranded, [(store_at(LIAR), id(LIAR))]);
+
+    let moved = MemberBinding {
+        labels: labels(SOUTH),
+        former_sites: [site(LIAR)].into(),
+        barred_sites: [site(LIAR)].into(),
+        ..MemberBinding::new(id(LIAR), certificate.invite_key())
+    };
+    records.push(write(AUTHORITY, (moved.key(), moved.to_body())));
+    assert!(held(&records).is_empty());
+}
+
+#[test]
 fn a_store_still_waits_for_its_revoked_home_after_the_hardening() {
     let store =
         StoreInstance::of("chain/shop".parse().unwrap(), Some("cell"), &labels(SOUTH)).unwrap();

@@ -33,12 +33,13 @@ impl<'a> HomeDirectoryBuilder<'a> {
         }
         self.certificates.insert(certificate.body.node, certificate);
 
-        // With its confirmed labels, its site would wait instead of starting empty. That is refused too.
+        // With its former labels, its site would wait instead of starting empty. That is refused too.
         if let Some(hardening) = &mut self.hardening {
-            hardening.confirmed.retain(|entry| {
-                before.present(entry.member) != certificate.body.node
-                    || entry.applies_to(certificate)
-            });
+            let is_other = |member: &NodeId| before.present(*member) != certificate.body.node;
+            hardening.confirmed.retain(|it| is_other(&it.member) || it.applies_to(certificate));
+            for (_, members) in &mut hardening.bound {
+                members.retain(is_other);
+            }
         }
         self.stranded_since(&before)
     }

@@ -46,15 +46,13 @@ pub(super) async fn describe(State(state): State<Arc<NodeState>>) -> Response {
 /// The stores that would start empty under `settings`, each with the node that has its data.
 pub(super) async fn stranded_stores(
     State(state): State<Arc<NodeState>>,
-    Json(mut settings): Json<Hardening>,
+    Json(settings): Json<Hardening>,
 ) -> Response {
     let Some(mesh) = state.mesh() else {
         return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
     };
 
     let records = mesh.records();
-    // `Hardening::confirmed_of` needs this order, which reading the record would establish.
-    settings.confirmed.sort_by_key(|one| one.member);
     let stranded = HomeDirectoryBuilder::of(records.iter()).stranded_by_hardening(settings);
     Json(stranded).into_response()
 }
