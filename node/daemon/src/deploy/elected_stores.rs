@@ -8,6 +8,7 @@ use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
+use wattle_node_stores::admin::UnverifiedReport;
 
 use super::Deployer;
 use super::stores::StoreChangeError;
@@ -62,6 +63,14 @@ impl Deployer {
         if declared.is_some() && !was_elected {
             return Ok(HomeSource::Record(None));
         }
+        if declared.is_none()
+            && !was_elected
+            && let Some((_, home)) = same.first()
+            && same.iter().all(|(_, home)| self.would_ignore(*home, wanted))
+        {
+            self.check_unverified(store, UnverifiedReport::own(*home), request)?;
+        }
+
         // Its nodes may have elected a home of which this node knows nothing yet, so the record never names one.
         let instance = StoreInstance { store: store.clone(), site: None };
         Ok(match desired.homes().state(&instance, &wanted.on) {
@@ -80,6 +89,13 @@ impl Deployer {
         })
     }
 
+    /// Whether a hardened mesh would ignore the claim of `home` to a shared store that is `wanted` like this.
+    fn would_ignore(&self, home: NodeId, wanted: &ManifestProvider) -> bool {
+        self.state.mesh().map(|mesh| mesh.rights()).is_some_and(|rights| {
+            rights.is_confined(home) && !rights.bound_labels(home).may_match(&wanted.on)
+        })
+    }
+
     /// The node that may have data of `store`, whose home the app's record has named.
     async fn data_of(
         &self,
@@ -94,7 +110,9 @@ impl Deployer {
             None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => {
                 return None;
             }
-            None => self.stores.find_home(store, None).await?,
+            None => {
+                self.stores.find_home(store, None).await.unwrap_or_else(|it| Some(it.holder))?
+            }
         };
         let home = mesh.present(home);
         (!self.state.is_gone(home) && self.stores.may_have_data(home, store).await).then_some(home)

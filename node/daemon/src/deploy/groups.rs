@@ -9,7 +9,7 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
-use wattle_node_stores::admin::FoundReplicas;
+use wattle_node_stores::admin::{FoundReplicas, UnverifiedReport};
 
 use super::Deployer;
 use super::stores::StoreChangeError;
@@ -62,6 +62,14 @@ impl Deployer {
 
         let selectors = selectors(declared, wanted, request);
         let found = self.stores.find_replicas(store, per, &selectors).await;
+        if let Some(node) = found.unverified.first()
+            && declared.is_none()
+            && per.is_none()
+            && found.holders.is_empty()
+        {
+            self.check_unverified(store, UnverifiedReport::own(*node), request)?;
+        }
+
         let is_pinned = declared.is_some() && !is_declared;
         let is_group = match &last {
             _ if is_declared || !found.holders.is_empty() => true,

@@ -13,7 +13,7 @@ use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
-use wattle_node_stores::admin::find_switched;
+use wattle_node_stores::admin::{UnverifiedReport, find_switched};
 use wattle_node_stores::asides::Purpose;
 
 use super::elected_stores::HomeSource;
@@ -47,6 +47,13 @@ pub(crate) enum StoreChangeError {
          --new-stores"
     )]
     HomeRevoked { store: ComponentId, home: String, command: String },
+    /// In a hardened mesh, only a node without a say in a removed store knows of its data.
+    #[error(
+        "node {reporter} reports data of store `{store}` on node {holder}, but lacks the labels of its `on`, so nothing \
+         was changed. To use the data, start the node that has it, and let `on` select it. If the report is false, \
+         revoke its sender (see: wattle help stolen-key). To ignore it: {command} --new-stores"
+    )]
+    UnverifiedData { store: ComponentId, reporter: String, holder: String, command: String },
     /// A second home would split a store whose first home may come back.
     #[error(
         "--new-stores does not replace store `{store}`: its home is unreachable and may come back \
@@ -201,7 +208,11 @@ impl Deployer {
             let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
                 Some(spec) => spec.node.filter(|_| spec.per.is_none()),
-                None => self.stores.find_home_on(&store, &wanted.on).await,
+                None => match self.stores.find_home_on(&store, &wanted.on).await {
+                    Ok(last) => last,
+                    Err(_) if matches!(group, GroupPlan::Continue(Some(_))) => None,
+                    Err(report) => self.check_unverified(&store, report, request).map(|()| None)?,
+                },
             };
             let last = last.or(elected);
             let last = last.map(|home| self.state.mesh().map_or(home, |mesh| mesh.present(home)));
@@ -283,6 +294,26 @@ impl Deployer {
             plan.homes.insert(name.clone(), home);
         }
         Ok(plan)
+    }
+
+    /// Leaves it to the operator whether `report` is true: believing it could hand `store` to a thief, and ignoring it
+    /// could start the store empty.
+    pub(super) fn check_unverified(
+        &self,
+        store: &ComponentId,
+        report: UnverifiedReport,
+        request: &ApplyRequest,
+    ) -> Result<(), StoreChangeError> {
+        if request.new_stores {
+            return Ok(());
+        }
+
+        Err(StoreChangeError::UnverifiedData {
+            store: store.clone(),
+            reporter: self.name_of(report.reporter),
+            holder: self.name_of(report.holder),
+            command: request.command(),
+        })
     }
 
     /// Whether the last `home` of a deleted store lacks the labels of a new group, whose other nodes would refuse it.

@@ -18,6 +18,8 @@ const ASKED_AT_ONCE: usize = 32;
 pub struct FoundReplicas {
     /// Those that have reported a complete replica, and may hold the store. Tiebreakers are left out.
     pub holders: BTreeSet<NodeId>,
+    /// Those that have reported one, but whose labels give them no say in the store.
+    pub unverified: BTreeSet<NodeId>,
     /// The members of its groups. At a site without a report, the nodes that may be members and have not answered.
     pub members: BTreeSet<NodeId>,
 }
@@ -75,9 +77,11 @@ impl StoreAdmin {
         let mut found = FoundReplicas::default();
         for site in sites {
             found.holders.extend(site.holders);
+            found.unverified.extend(site.unverified);
             found.members.extend(site.members);
         }
         found.holders.retain(|node| !self.state.is_gone(*node));
+        found.unverified.retain(|node| !self.state.is_gone(*node));
         found.members.retain(|node| !self.state.is_gone(*node));
         found
     }
@@ -140,6 +144,9 @@ impl StoreAdmin {
             found.members.insert(*node);
             let named = selectors.iter().filter(|on| !on.is_empty());
             if !self.is_believed(*node, &instance, named) {
+                if !status.is_tiebreaker {
+                    found.unverified.insert(*node);
+                }
                 continue;
             }
 

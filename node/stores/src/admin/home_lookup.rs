@@ -1,5 +1,6 @@
 //! Finds the home of an undeclared store. If it was removed before this node joined, only other nodes know it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,42 +25,79 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of nodes tried as the home of an empty store, or asked about a switch.
 const MAX_TRIED: usize = 8;
 
+/// A node that reports data of a store, although its labels give it no say in that. It may be honest, or stolen.
+#[derive(Debug, Clone, Copy)]
+pub struct UnverifiedReport {
+    /// The node that reports it.
+    pub reporter: NodeId,
+    /// The node that is said to have the data.
+    pub holder: NodeId,
+}
+
+impl UnverifiedReport {
+    /// The report of `node` on itself.
+    pub fn own(node: NodeId) -> Self {
+        Self { reporter: node, holder: node }
+    }
+}
+
 impl StoreAdmin {
-    /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes
-    /// that may hold it or that its next `on` selects, except those of version 0.1.
+    /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes,
+    /// except those of version 0.1. It believes those that may hold the store, or that its next `on` selects.
     pub async fn find_home(
         &self,
         store: &ComponentId,
         on: Option<&LabelSelector>,
-    ) -> Option<NodeId> {
+    ) -> Result<Option<NodeId>, UnverifiedReport> {
         if let Some(home) = self.knows_home(store).await.ok().flatten() {
             // The store may have moved again, and its previous home knows where.
             let is_there = home != self.state.id() && answers_transfers(&self.state, home);
             let next = if is_there { self.ask_for_home(home, store).await } else { None };
-            return Some(next.unwrap_or(home));
+            return Ok(Some(next.unwrap_or(home)));
         }
+
+        let instance = StoreInstance { store: store.clone(), site: None };
+        let answers = self.ask_all_for_home(store).await.unwrap_or_default();
+        let believed = answers.iter().filter(|(node, _)| self.is_believed(*node, &instance, on));
+        // Prefer the answer of the home itself.
+        if let Some((_, home)) = believed.map(|(node, home)| (home == node, *home)).max() {
+            return Ok(Some(home));
+        }
+
+        let reporters: BTreeMap<_, _> =
+            answers.into_iter().map(|(node, home)| (home, node)).collect();
+        for (holder, reporter) in reporters.into_iter().take(MAX_TRIED) {
+            if self.may_have_data(holder, store).await {
+                return Err(UnverifiedReport { reporter, holder });
+            }
+        }
+        Ok(None)
+    }
+
+    /// The reachable nodes that remember a home of `store`, each with that home.
+    async fn ask_all_for_home(&self, store: &ComponentId) -> Option<Vec<(NodeId, NodeId)>> {
         let view = self.state.view().ok()?;
         let mut others: Vec<NodeId> = view.nodes.keys().copied().collect();
         others.retain(|node| answers_transfers(&self.state, *node));
 
         let client = self.state.client().ok()?.about(store);
         let answers = client.call_many(others, &Transfer::Home, ANSWER_TIMEOUT).await;
-        let instance = StoreInstance { store: store.clone(), site: None };
         let homes = answers.into_iter().filter_map(|(node, answer)| match answer {
-            Ok(Answer::Home(Some(home))) if self.is_believed(node, &instance, on) => {
-                Some((home == node, home))
-            }
+            Ok(Answer::Home(Some(home))) => Some((node, home)),
             _ => None,
         });
-        // Prefer the answer of the home itself.
-        homes.max().map(|(_, home)| home)
+        Some(homes.collect())
     }
 
     /// Like [`Self::find_home`], for a store that is about to be declared with `on`.
     ///
     /// Each node numbers the copies that it sets aside, so such a name can have several homes, and `on` selects one. Any
     /// other store has one home, and its data elsewhere is outdated.
-    pub async fn find_home_on(&self, store: &ComponentId, on: &LabelSelector) -> Option<NodeId> {
+    pub async fn find_home_on(
+        &self,
+        store: &ComponentId,
+        on: &LabelSelector,
+    ) -> Result<Option<NodeId>, UnverifiedReport> {
         let last = self.find_home(store, Some(on)).await;
         if Purpose::of(store).is_none() {
             return last;
@@ -69,14 +107,15 @@ impl StoreAdmin {
         let is_selected =
             |node: &NodeId| view.node(*node).is_none_or(|it| carries(&it.about.labels, on));
         // An app may have written to the copy there.
-        if let Some(home) = last.filter(is_selected)
+        if let Ok(Some(home)) = last
+            && is_selected(&home)
             && self.may_have_data(home, store).await
         {
             return last;
         }
 
         let selected = view.nodes.keys().copied().filter(is_selected).collect();
-        self.holder_among(selected, store).await.or(last)
+        self.holder_among(selected, store).await.map_or(last, |holder| Ok(Some(holder)))
     }
 
     /// Whether the answer of `node` on the place of `instance` counts: it may hold the store, or one of `selectors` allows that.

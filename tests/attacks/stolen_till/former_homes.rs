@@ -1,0 +1,82 @@
+//! Honest homes that look like a thief's claim, because their labels no longer select them.
+
+use wattle_contracts::record::AppVersion;
+use wattle_tests::command::Answer;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode};
+
+async fn join(mesh: &TestMesh, name: &str, labels: &str) -> TestNode {
+    let invite = mesh.invite(["--labels", labels]).await;
+    mesh.node(name).invited(&invite.token).start().await
+}
+
+async fn as_admin(mesh: &TestMesh, node: &TestNode, line: &str) -> Answer {
+    mesh.run(node, &format!("{line} --operator-key admin.key")).await
+}
+
+#[tokio::test]
+async fn a_shop_waits_for_a_till_that_missed_the_hardening_and_joined_another_shop() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let mut till = join(&mesh, "till", "cell=south").await;
+    let manifest = "app = 'chain'\n[provider.shop]\ncontract = 'wasi:keyvalue'\nper = 'cell'";
+    office.apply(&mesh.write("app.toml", manifest)).await.ok();
+    mesh.admin(&office).await;
+    eventually("the shop has data", PATIENCE, async || {
+        let answer = as_admin(&mesh, &office, "kv put chain/shop tea 250 --site south").await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+
+    // The office still takes it for alive.
+    till.kill();
+    as_admin(&mesh, &office, "mesh harden --yes").await.ok();
+    let till = join(&mesh, "till", "cell=west").await;
+    eventually("it has joined again", PATIENCE, async || {
+        let site = office.verb(["site", "show", "west", "--json"]).await;
+        holds(site.stdout.contains(till.id()), site)
+    })
+    .await;
+
+    let next = join(&mesh, "next", "cell=south").await;
+    eventually("the shop waits", PATIENCE, async || {
+        let answer = as_admin(&mesh, &next, "kv get chain/shop tea").await;
+        holds(answer.stderr.contains("has its data, but now belongs to another site"), answer)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_removed_store_that_only_its_home_remembers_does_not_start_empty() {
+    let mesh = TestMesh::new().await;
+    let mut office = mesh.node("office").label("cell", "hq").start().await;
+    mesh.admin(&office).await;
+    as_admin(&mesh, &office, "mesh harden --yes").await.ok();
+    let south = join(&mesh, "south", "cell=south").await;
+    let declare = |store: &str, site: &str| {
+        let settings = format!("contract = 'wasi:keyvalue'\non = {{ cell = '{site}' }}");
+        mesh.write("app.toml", format!("app = 'chain'\n[provider.{store}]\n{settings}"));
+    };
+    office.sees(&[&south], PATIENCE).await;
+    declare("notes", "south");
+    as_admin(&mesh, &office, "apply app.toml").await.ok();
+    as_admin(&mesh, &office, "kv put chain/notes tea 250").await.ok();
+
+    // Neither a kept version nor the office knows the store, as after a replacement of that machine.
+    for number in 0..=AppVersion::EARLIER {
+        declare(&format!("other-{number}"), "hq");
+        as_admin(&mesh, &office, "apply app.toml --wait 0").await.ok();
+    }
+    office.kill();
+    std::fs::remove_file(office.data().join(&mesh, "homes")).unwrap();
+    office.restart().await;
+    office.sees(&[&south], PATIENCE).await;
+
+    declare("notes", "hq");
+    let why = as_admin(&mesh, &office, "apply app.toml").await.refused();
+    assert!(why.contains("reports data of store `chain/notes`"), "{why}");
+
+    declare("notes", "south");
+    as_admin(&mesh, &office, "apply app.toml").await.ok();
+    assert_eq!(as_admin(&mesh, &office, "kv get chain/notes tea").await.ok().trim(), "250");
+}
