@@ -157,6 +157,7 @@ struct Verdict {
     first: u64,
     last: u64,
     hash: String,
+    /// The number of checkpoints. The signature of the head is stored beside the log, and is not counted.
     signatures: u64,
     signed_through: u64,
     problems: Vec<String>,
@@ -208,9 +209,9 @@ impl Verify {
 }
 
 fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
-    let Verdict { node, first, last, hash, signatures, problems, more_problems, .. } = verdict;
+    let Verdict { node, first, last, hash, problems, more_problems, .. } = verdict;
     let mut text = format!(
-        "{node}: entries {first} to {last}, {signatures} signatures; the last one is {hash}\n"
+        "{node}: entries {first} to {last}; the last one is {hash}\n"
     );
     if problems.is_empty() {
         let lacks_start = is_copy && *first > 1;
@@ -344,11 +345,11 @@ mod tests {
                 problems: Vec::new(),
                 more_problems: 0,
             };
-            proven(&verdict, false)
+            verdict_text(&verdict, false)
         };
-        assert!(text(0).starts_with("NOT SIGNED"));
+        assert!(text(0).contains("\n  NOT SIGNED"));
         assert!(text(4).contains("up to entry 4"));
-        assert_eq!(text(9), "whole, and signed by its node");
+        assert!(text(9).ends_with("1 to 9; the last one is \n  whole, and signed by its node\n"));
     }
 
     #[test]
