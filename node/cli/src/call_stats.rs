@@ -10,7 +10,7 @@ use wattle_node_api::{
 };
 
 use super::output::{rfc3339, shown};
-use super::questions::Asker;
+use super::questions::{Asker, Gathered};
 
 /// Timeout for the nodes' responses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,8 +28,8 @@ pub(super) async fn gather(
             questions.push(asker.question(node, &about.id, "calls", &())?);
         }
     }
-    let (reported, failed) = asker.gather::<ComponentCalls>(questions, ANSWER_TIMEOUT).await;
-    let reported = reported.into_iter().map(|(node, calls)| ((calls.component, node), calls.stats));
+    let Gathered { lines, failed, .. } = asker.gather::<ComponentCalls>(questions, ANSWER_TIMEOUT).await;
+    let reported = lines.into_iter().map(|(node, calls)| ((calls.component, node), calls.stats));
     let mut reported: BTreeMap<(ComponentId, NodeId), CallStatsView> = reported.collect();
     for component in reply.apps.iter_mut().flat_map(|app| &mut app.components) {
         for node in &component.running {

@@ -19,7 +19,7 @@ pub(super) use self::follow::follow_app;
 use self::nodes::{LogReader, site_of};
 use super::NodeArgs;
 use super::output::{print, rfc3339, shown};
-use super::questions::{Asker, name_unanswered};
+use super::questions::{Asker, check_allowed, name_unanswered};
 use super::site::{SiteArgs, listed};
 
 const DAY_MILLIS: u64 = 86_400_000;
@@ -93,7 +93,7 @@ impl LogsVerb {
                 wanted.check_declared(&client).await.unwrap_or_else(|error| eprintln!("{error}"));
             }
             let reader = LogReader::new(Asker::new(&self.node, &nodes)?, wanted.clone(), here);
-            let any = self.show_all(reader.at(site), &nodes).await?;
+            let any = self.show_all(&client, reader.at(site), &nodes).await?;
             return if any { Ok(()) } else { wanted.check_declared(&client).await };
         }
         let of = self.of.as_ref().map(|of| format!("&of={of}")).unwrap_or_default();
@@ -111,7 +111,7 @@ impl LogsVerb {
     }
 
     /// Shows the lines of all nodes. Returns whether there were any.
-    async fn show_all(&self, reader: LogReader, nodes: &NodesReply) -> Result<bool> {
+    async fn show_all(&self, client: &Client, reader: LogReader, nodes: &NodesReply) -> Result<bool> {
         let names = nodes.names();
         // At least one line, which gives each node's position.
         let last = reader.last_lines_with_offline(nodes, self.lines.max(1)).await?;
@@ -120,6 +120,9 @@ impl LogsVerb {
         for line in last.lines.iter().skip(last.lines.len().saturating_sub(self.lines)) {
             self.print(line, &names)?;
         }
+
+        let has_nodes_to_follow = self.follow && !last.read.is_empty();
+        check_allowed(client, last.is_refused && !has_nodes_to_follow).await?;
         if self.follow {
             follow::follow(reader, last, |line, names| self.print(line, names)).await?;
         }

@@ -269,9 +269,13 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     for (node, reply) in &mut all {
         reply.groups.retain(|group| is_selected(holders.queues_at(*node), group.site.as_ref()));
     }
+
+    // The counts are status, which needs no key, so any node's response is a result.
+    let outcome = if all.is_empty() { holders.check_allowed(&unanswered).await } else { Ok(()) };
     if args.json {
         let none = OutboxReply::default();
-        return print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered);
+        print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered)?;
+return outcome;
     }
     let mut rows = Vec::new();
     for (node, reply) in &all {
@@ -316,7 +320,8 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     let gaps = holders.gaps(&unanswered);
     let list =
         if rows.is_empty() { nothing("no message waits", &gaps) } else { table(header, &rows) };
-    print(&(list + &notes::describe(holders, &all) + &gaps))
+    print(&(list + &notes::describe(holders, &all) + &gaps))?;
+outcome
 }
 
 async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
@@ -331,7 +336,8 @@ async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     }
     if args.json {
         let none = ParkedReply::default();
-        return print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered);
+        print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered)?;
+return holders.check_allowed(&unanswered).await;
     }
     let (mut rows, mut gaps) = (Vec::new(), holders.gaps(&unanswered));
     for (node, reply) in &all {
@@ -355,7 +361,8 @@ async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     let header = ["GROUP", "SEQUENCE", "SUBJECT", "AGE", "ON", "CELL", "WHY"];
     let list =
         if rows.is_empty() { nothing("nothing is parked", &gaps) } else { table(header, &rows) };
-    print(&(list + &gaps))
+    print(&(list + &gaps))?;
+holders.check_allowed(&unanswered).await
 }
 
 /// The target of a question about `group`. A node answers it for a deployer of the group's app.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use rand::rngs::SmallRng;
@@ -25,6 +25,7 @@ use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::shown;
+use super::site::fetch_roster;
 
 /// Maximum number of nodes that a note names, and of notes about missing responses.
 const MAX_NAMED: usize = 5;
@@ -50,12 +51,23 @@ pub(super) enum Answer<T> {
     Line(T),
     /// The reason for a missing or incomplete response.
     Failed(String),
+    /// The reason why the operator may not ask this node.
+    Refused(String),
     /// The end of the response.
     End,
 }
 
 /// The answers of several nodes, as they come.
 pub(super) type Answers<T> = BoxStream<'static, Result<(NodeId, Answer<T>), ClientError>>;
+
+/// The collected responses of several nodes.
+pub(super) struct Gathered<T> {
+    pub(super) lines: Vec<(NodeId, T)>,
+    /// The reasons for missing or incomplete responses.
+    pub(super) failed: BTreeMap<NodeId, String>,
+    /// Those of the failed nodes that the operator may not ask.
+    pub(super) refused: BTreeSet<NodeId>,
+}
 
 impl Asker {
     /// Creates an asker for the mesh of `nodes`, as listed by the node that `args` select.
@@ -162,24 +174,27 @@ impl Asker {
     ) -> Result<Answers<T>, ClientError> {
         let lines = self.client.post_lines::<AnswerLine<T>, _>("/v1/questions/all", &questions);
         let lines = lines.await?;
-        let answer = |AnswerLine { node, line, failed }| match (line, failed) {
+        let answer = |AnswerLine { node, line, failed, refused }| match (line, failed) {
             (Some(line), _) => (node, Answer::Line(line)),
+            (None, Some(why)) if refused => (node, Answer::Refused(why)),
             (None, Some(why)) => (node, Answer::Failed(why)),
             (None, None) => (node, Answer::End),
         };
         Ok(lines.map_ok(answer).boxed())
     }
 
-    /// The lines that arrive, and the reasons for missing or incomplete responses. Gives up if no response ends
-    /// within `patience`.
+    /// Collects the responses to `questions`. Gives up if none ends within `patience`.
     pub(super) async fn gather<T: DeserializeOwned + Send + 'static>(
         &self,
         mut questions: Vec<QuestionRequest>,
         patience: Duration,
-    ) -> (Vec<(NodeId, T)>, BTreeMap<NodeId, String>) {
+    ) -> Gathered<T> {
         let patience = self.timeout(patience);
         let mut pending: Vec<NodeId> = questions.iter().map(|question| question.node).collect();
-        let (mut lines, mut failed) = (Vec::new(), BTreeMap::new());
+        let mut lines = Vec::new();
+let mut failed = BTreeMap::new();
+let mut refused = BTreeSet::new();
+
         let all = async {
             while !questions.is_empty() {
                 let next = questions.split_off(questions.len().saturating_sub(MAX_QUESTIONS));
@@ -189,6 +204,10 @@ impl Asker {
                     match answer {
                         Answer::Line(line) => lines.push((node, line)),
                         Answer::Failed(why) => _ = failed.insert(node, why),
+Answer::Refused(why) => {
+refused.insert(node);
+failed.insert(node, why);
+}
                         Answer::End => {
                             until = Instant::now() + patience;
                             if let Some(at) = pending.iter().position(|other| *other == node) {
@@ -203,13 +222,30 @@ impl Asker {
         let why = match all.await {
             Ok(()) => "its response was interrupted".into(),
             Err(error) if error.is::<Elapsed>() => format!("no response within {patience:.0?}"),
-            Err(error) => error.to_string(),
+            Err(error) => {
+if let Some(ClientError::Refused(_)) = error.downcast_ref::<ClientError>() {
+refused.extend(pending.iter().copied());
+}
+error.to_string()
+}
         };
         for node in pending {
             failed.entry(node).or_insert_with(|| why.clone());
         }
-        (lines, failed)
+        Gathered { lines, failed, refused }
     }
+}
+
+/// Fails if a query `is_refused` in a hardened mesh. In any other, released scripts rely on getting only a note.
+pub(super) async fn check_allowed(client: &Client, is_refused: bool) -> Result<()> {
+    // An earlier release has no roster.
+    let is_failure = is_refused && fetch_roster(client).await.is_ok_and(|it| it.hardening.is_some());
+    ensure!(
+        !is_failure,
+        "the result is incomplete, since a node has refused the request: use a key with the right (--operator-key), or \
+         ask fewer nodes (--site, --here)"
+    );
+    Ok(())
 }
 
 /// Reports the nodes whose responses are missing from `what`, grouped by reason.

@@ -305,6 +305,20 @@ async fn a_site_operator_has_the_data_of_one_site_and_takes_over_while_the_line_
     );
     assert_refused(office.on_laptop("sam", "status").await, "only at the site south");
 
+    // A refusal by another node is no empty result.
+    with_key(&north, &key, "logs chain --site Harbour").await.ok();
+    assert_refused(with_key(&north, &key, "logs chain").await, "has refused");
+    for line in [
+"logs chain --site south",
+"logs chain --site south --follow",
+&format!("outbox --on {}", south.id()),
+&format!("outbox parked --on {}", south.id()),
+&format!("outbox waiting chain --on {}", south.id()),
+] {
+        assert_refused(office.node.verb(line.split(' ')).await, "has refused");
+        assert_refused(with_key(&office.node, &key, line).await, "has refused");
+    }
+
     // The latest right replaces the earlier one, of whichever kind.
     let add = format!("operator add {} --name nora", nora.public());
     office.as_admin(&format!("{add} --role viewer")).await.ok();

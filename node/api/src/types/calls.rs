@@ -55,6 +55,9 @@ pub struct AnswerLine<T> {
     /// The reason for a missing or incomplete answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
+    /// Whether that reason is the lack of a right.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
 }
 
 /// A serde default that does not require `T: Default`.

@@ -145,7 +145,7 @@ impl FollowedNodes {
                 *read = line.number.max(*read);
                 return Some(NodeLine { node, line });
             }
-            Answer::Failed(why) => {
+            Answer::Failed(why) | Answer::Refused(why) => {
                 // Reported once, until it has responded again.
                 if self.failed.insert(node, Instant::now() + RETRY_INTERVAL).is_none() {
                     self.unreported.insert(node, why);

@@ -14,7 +14,7 @@ use wattle_node_api::{
 use super::merge::in_order;
 use super::offline::OfflineSites;
 use super::{NodeLine, Wanted};
-use crate::questions::{Answer, Answers, Asker};
+use crate::questions::{Answer, Answers, Asker, Gathered};
 use crate::site::SiteLabel;
 
 /// Timeout for the nodes to send their last lines.
@@ -38,6 +38,8 @@ pub(super) struct LastLines {
     pub(super) read: BTreeMap<NodeId, u64>,
     /// The nodes that did not respond, with the reasons.
     pub(super) failed: BTreeMap<NodeId, String>,
+    /// Whether lines are missing because a node has refused the query.
+    pub(super) is_refused: bool,
 }
 
 impl LogReader {
@@ -94,12 +96,23 @@ impl LogReader {
             self.last_lines(nodes, count),
             offline.read(&self.asker, &self.wanted, &query, nodes)
         );
-        let (mut last, mut copied) = (live?, copied?);
+        let mut last = live?;
+        let mut copied = copied?;
+
+        last.is_refused |= copied.is_refused;
+        if let Some(why) = &offline.refusal {
+            let selected = nodes.nodes.iter().filter(|node| self.selects(node));
+            for node in selected.filter(|node| node.status == MemberStatus::Offline) {
+                last.failed.insert(node.id, why.clone());
+                last.is_refused = true;
+            }
+        }
+
         // A site may be declared offline while it still has its line.
-        copied.retain(|line| !last.read.contains_key(&line.node));
+        copied.lines.retain(|line| !last.read.contains_key(&line.node));
         let across = nodes.nodes.iter().filter(|node| offline.is_across(&node.cell));
         across.for_each(|node| _ = last.failed.remove(&node.id));
-        last.lines.append(&mut copied);
+        last.lines.append(&mut copied.lines);
         Ok(LastLines { lines: in_order(last.lines), ..last })
     }
 
@@ -125,7 +138,7 @@ impl LogReader {
             lines.try_collect::<Vec<_>>().await
         });
         let others = self.asker.gather::<LogLine>(questions?, LAST_LINES_TIMEOUT);
-        let (here, (mut lines, mut failed)) = tokio::join!(here, others);
+        let (here, Gathered { mut lines, mut failed, refused }) = tokio::join!(here, others);
         match here {
             Ok(of_here) => lines.extend(of_here?.into_iter().map(|line| (self.here, line))),
             Err(_) => {
@@ -141,7 +154,7 @@ impl LogReader {
         }
         let lines =
             in_order(lines.into_iter().map(|(node, line)| NodeLine { node, line }).collect());
-        Ok(LastLines { lines, read, failed })
+        Ok(LastLines { lines, read, failed, is_refused: !refused.is_empty() })
     }
 
     /// Follows the logs of `nodes` after the given line numbers. The connected node must be passed alone.

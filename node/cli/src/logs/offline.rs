@@ -11,7 +11,7 @@ use wattle_node_api::{
 
 use super::{NodeLine, Wanted};
 use crate::output::rfc3339;
-use crate::questions::{Asker, first_few, name_unanswered};
+use crate::questions::{Asker, Gathered, first_few, name_unanswered};
 
 /// Timeout for a node of an office to send the lines of its copies.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,6 +28,16 @@ pub(super) struct OfflineSites {
     offices: BTreeMap<CellName, CellName>,
     /// The cell of the connected node.
     own: Option<CellName>,
+    /// The reason why the connected node has refused to list them.
+    pub(super) refusal: Option<String>,
+}
+
+/// The lines from the copies of offline sites' logs.
+#[derive(Default)]
+pub(super) struct CopiedLines {
+    pub(super) lines: Vec<NodeLine>,
+    /// Whether a node of an office has refused the query.
+    pub(super) is_refused: bool,
 }
 
 /// The time up to which the log of each node has arrived, by site.
@@ -45,13 +55,14 @@ impl OfflineSites {
         };
         let query = OfflineLogQuery { nodes: Some([].into()), ..OfflineLogQuery::default() };
         let question = asker.question(here.id, &wanted.target, OFFLINE_LOGS_QUESTION, &query)?;
-        let (lines, _) =
+        let Gathered { lines, mut failed, refused } =
             asker.gather::<IfKnown<OfflineLogLine>>(vec![question], COPIES_TIMEOUT).await;
         let sites = lines.into_iter().filter_map(|(_, line)| match line.0? {
             OfflineLogLine::Site { cell, via } => Some((cell, via)),
             _ => None,
         });
-        Ok(Self { offices: sites.collect(), own: Some(here.cell.clone()) })
+        let refusal = failed.remove(&here.id).filter(|_| refused.contains(&here.id));
+Ok(Self { offices: sites.collect(), own: Some(here.cell.clone()), refusal })
     }
 
     /// Whether an air gap separates `cell` from the connected node.
@@ -70,13 +81,13 @@ impl OfflineSites {
         wanted: &Wanted,
         query: &OfflineLogQuery,
         nodes: &NodesReply,
-    ) -> Result<Vec<NodeLine>, ClientError> {
+    ) -> Result<CopiedLines, ClientError> {
         if self.is_at_site() {
             if let Some(cell) = query.cell.as_ref().filter(|cell| self.is_across(cell)) {
                 let site = nodes.site_title(cell);
                 eprintln!("this site is offline, and bundles don't bring the logs of {site} here");
             }
-            return Ok(Vec::new());
+            return Ok(CopiedLines::default());
         }
         let sites = self
             .offices
@@ -87,7 +98,7 @@ impl OfflineSites {
         let questions = keepers
             .map(|node| asker.question(node.id, &wanted.target, OFFLINE_LOGS_QUESTION, query));
         let questions = questions.collect::<Result<_, _>>()?;
-        let (answers, failed) =
+        let Gathered { lines: answers, failed, refused } =
             asker.gather::<IfKnown<OfflineLogLine>>(questions, COPIES_TIMEOUT).await;
         let names = nodes.names();
         name_unanswered("the copies of offline sites' logs on the disks", &failed, &names);
@@ -139,7 +150,7 @@ impl OfflineSites {
                 first_few(more)
             );
         }
-        Ok(lines)
+        Ok(CopiedLines { lines, is_refused: !refused.is_empty() })
     }
 }
 

@@ -17,7 +17,7 @@ use wattle_node_local::timestamp::rfc3339;
 
 use crate::NodeArgs;
 use crate::output::{shown, terminal_width};
-use crate::questions::{Asker, first_few};
+use crate::questions::{Asker, check_allowed, first_few};
 use crate::site::SiteArgs;
 
 /// Number of nodes that are queried at once.
@@ -59,6 +59,8 @@ pub(super) struct UnansweredHolder<'a> {
     pub(super) why: String,
     #[serde(skip)]
     has_responded: bool,
+    #[serde(skip)]
+    is_refused: bool,
 }
 
 impl OutboxScope {
@@ -158,6 +160,11 @@ impl OutboxHolders {
         unanswered.iter().all(is_excused) && !self.is_partial
     }
 
+    /// Fails if one of the `unanswered` nodes of a hardened mesh has refused the query.
+    pub(super) async fn check_allowed(&self, unanswered: &[UnansweredHolder<'_>]) -> Result<()> {
+        check_allowed(&self.client, unanswered.iter().any(|one| one.is_refused)).await
+    }
+
     /// The selected nodes other than the connected one.
     pub(super) fn others(&self) -> Vec<NodeId> {
         self.selected.keys().copied().filter(|node| *node != self.me).collect()
@@ -185,20 +192,22 @@ impl OutboxHolders {
     ) -> Result<(BTreeMap<NodeId, T>, Vec<UnansweredHolder<'_>>)> {
         let mut answers = BTreeMap::<NodeId, Covered<T>>::new();
         let mut failed = BTreeMap::new();
+let mut refused = Vec::<NodeId>::new();
         let is_far = |node: &NodeId| self.selected.get(node).is_some_and(|one| one.across_gap);
         let (far, near): (Vec<NodeId>, Vec<NodeId>) = nodes.iter().copied().partition(is_far);
         for batch in near.chunks(MAX_CONCURRENT) {
             let asker = Asker::new(args, &self.nodes)?;
             let one = |node: &NodeId| asker.question(*node, target, question, &arguments(*node));
             let questions = batch.iter().map(one).collect::<Result<_, _>>()?;
-            let (lines, reasons) = asker.gather::<Covered<T>>(questions, patience).await;
-            answers.extend(lines);
-            failed.extend(reasons);
+            let gathered = asker.gather::<Covered<T>>(questions, patience).await;
+            answers.extend(gathered.lines);
+            failed.extend(gathered.failed);
+refused.extend(gathered.refused);
         }
         failed.extend(far.into_iter().map(|node| (node, "it is across an air gap".into())));
         let missing = nodes.iter().filter(|node| !answers.contains_key(node)).filter_map(|node| {
             let why = failed.remove(node).unwrap_or_else(|| "its response was interrupted".into());
-            Some(UnansweredHolder { holder: self.selected.get(node)?, why, has_responded: false })
+            Some(UnansweredHolder { holder: self.selected.get(node)?, why, has_responded: false, is_refused: refused.contains(node) })
         });
         let mut missing: Vec<_> = missing.collect();
         let answer = |(node, reply)| (node, self.answer_of(node, reply, &mut missing));
@@ -219,7 +228,7 @@ impl OutboxHolders {
                  read. See `wattle store ls`",
                 first_few(unread_stores.iter().map(ToString::to_string).collect())
             );
-            unanswered.push(UnansweredHolder { holder, why, has_responded: true });
+            unanswered.push(UnansweredHolder { holder, why, has_responded: true, is_refused: false });
         }
         answer
     }
@@ -237,7 +246,7 @@ impl OutboxHolders {
 
     /// The lines that name the nodes whose messages are missing from a result.
     pub(super) fn gaps(&self, unanswered: &[UnansweredHolder<'_>]) -> String {
-        let line = |UnansweredHolder { holder, why, has_responded }: &UnansweredHolder<'_>| {
+        let line = |UnansweredHolder { holder, why, has_responded, .. }: &UnansweredHolder<'_>| {
             let node = shown(&self.names.short(holder.node));
             let site = holder.cell.as_ref().map_or("-", |cell| self.nodes.site_title(cell));
             if *has_responded {

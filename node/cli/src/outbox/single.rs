@@ -75,7 +75,8 @@ impl Waiting {
         let query = WaitingQuery { group, subjects: subject, sequence: None };
         let (all, unanswered) = list(&holders, &args, &query).await?;
         if args.json {
-            return print_mesh(&holders, &json!({ "group": query.group }), &all, &unanswered);
+            print_mesh(&holders, &json!({ "group": query.group }), &all, &unanswered)?;
+return holders.check_allowed(&unanswered).await;
         }
 
         let mut rows = Vec::new();
@@ -105,7 +106,8 @@ impl Waiting {
         } else {
             table(header, &rows)
         };
-        print(&(list + &notes))
+        print(&(list + &notes))?;
+holders.check_allowed(&unanswered).await
     }
 }
 

@@ -24,7 +24,7 @@ use super::{bytes, is_there, office_copy};
 use crate::NodeArgs;
 use crate::data_access::StoreArgs;
 use crate::output::{print, print_json, table};
-use crate::questions::{Asker, name_unanswered};
+use crate::questions::{Asker, Gathered, name_unanswered};
 use crate::site::{Consent, SiteArgs, declared_app};
 
 /// The wait for a node's list, and for work that may have to wait for a restore.
@@ -227,7 +227,7 @@ impl FoundFollowers {
             present.into_iter().map(|node| asker.question(node, store, FOLLOWERS_QUESTION, &query));
         let patience =
             if query.action == FollowerAction::List { LIST_TIMEOUT } else { WORK_TIMEOUT };
-        let (lines, mut failed) =
+        let Gathered { lines, mut failed, .. } =
             asker.gather(questions.collect::<Result<_, _>>()?, patience).await;
         failed.extend(away.into_iter().map(|node| (node, "it can't be reached".into())));
 

@@ -109,7 +109,7 @@ async fn find_peer_calls(
     let alive = alive.filter(|node| asker.is_in_range(node.id));
     let questions = alive.map(|node| asker.question(node.id, &about.id, "peer-calls", &()));
     let questions = questions.collect::<Result<_, _>>()?;
-    let (lines, _) = asker.gather::<PeerCalls>(questions, ANSWER_TIMEOUT).await;
+    let lines = asker.gather::<PeerCalls>(questions, ANSWER_TIMEOUT).await.lines;
     let mut peers: BTreeMap<NodeId, Vec<PeerCalls>> = BTreeMap::new();
     for (from, calls) in lines {
         peers.entry(from).or_default().push(calls);

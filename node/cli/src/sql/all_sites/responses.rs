@@ -93,7 +93,7 @@ impl<'a> Collector<'a> {
                         add_line(incomplete.entry(node).or_default(), line);
                         continue;
                     }
-                    Answer::Failed(why) => Response::Silent(why),
+                    Answer::Failed(why) | Answer::Refused(why) => Response::Silent(why),
                     Answer::End => continue,
                 };
                 responses.entry(node).or_insert(response);

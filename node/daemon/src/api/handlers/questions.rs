@@ -109,7 +109,11 @@ fn lines_of(
     request: QuestionRequest,
 ) -> BoxStream<'static, String> {
     let from = request.node;
-    let text = move |line, failed| json_line(&AnswerLine { node: from, line, failed });
+    let text = move |line, error: Option<CallError>| {
+        let refused = error.as_ref().is_some_and(|error| error.kind == ErrorKind::NotAllowed);
+        let failed = error.map(|error| error.message);
+        json_line(&AnswerLine { node: from, line, failed, refused })
+    };
     let broken = |why: String| {
         CallError::new(ErrorKind::Internal, format!("its response can't be read: {why}"))
     };
@@ -126,7 +130,7 @@ fn lines_of(
     });
     let lines = values.map(move |value: Result<Value, CallError>| match value {
         Ok(value) => text(Some(value), None),
-        Err(error) => text(None, Some(error.message)),
+        Err(error) => text(None, Some(error)),
     });
     lines.chain(iter([text(None, None)])).boxed()
 }
