@@ -210,9 +210,7 @@ impl Verify {
 
 fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
     let Verdict { node, first, last, hash, problems, more_problems, .. } = verdict;
-    let mut text = format!(
-        "{node}: entries {first} to {last}; the last one is {hash}\n"
-    );
+    let mut text = format!("{node}: entries {first} to {last}; the last one is {hash}\n");
     if problems.is_empty() {
         let lacks_start = is_copy && *first > 1;
         text.push_str(&format!("  {}\n", proven(verdict, lacks_start)));

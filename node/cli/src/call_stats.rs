@@ -28,7 +28,8 @@ pub(super) async fn gather(
             questions.push(asker.question(node, &about.id, "calls", &())?);
         }
     }
-    let Gathered { lines, failed, .. } = asker.gather::<ComponentCalls>(questions, ANSWER_TIMEOUT).await;
+    let Gathered { lines, failed, .. } =
+        asker.gather::<ComponentCalls>(questions, ANSWER_TIMEOUT).await;
     let reported = lines.into_iter().map(|(node, calls)| ((calls.component, node), calls.stats));
     let mut reported: BTreeMap<(ComponentId, NodeId), CallStatsView> = reported.collect();
     for component in reply.apps.iter_mut().flat_map(|app| &mut app.components) {

@@ -29,6 +29,7 @@ pub(crate) use self::signed::InvitationArgs;
 use self::signed::Terms;
 use super::node_args::socket_of;
 use super::output::shown;
+use super::revoke::invitation::sign_for_replacement;
 use super::revoke::replacement;
 use super::site::{NamedSite, fetch_roster};
 
@@ -161,7 +162,10 @@ async fn replace(
         shown(&nodes.names().short(node.id))
     );
     let labels = node.labels.clone().into_iter().take(Invitation::MAX_NAMED).collect();
-    Ok((labels, replacement::revocations(client, authority.key(), node.id).await?))
+
+    let of_keys = replacement::revocations(client, authority.key(), node.id).await?;
+    let of_invitation = sign_for_replacement(client, authority.key(), node.id).await?;
+    Ok((labels, of_invitation.into_iter().chain(of_keys).collect()))
 }
 
 /// The token of an invitation for one node, which finds the mesh at one of the addresses in `join`.

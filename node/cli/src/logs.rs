@@ -111,7 +111,12 @@ impl LogsVerb {
     }
 
     /// Shows the lines of all nodes. Returns whether there were any.
-    async fn show_all(&self, client: &Client, reader: LogReader, nodes: &NodesReply) -> Result<bool> {
+    async fn show_all(
+        &self,
+        client: &Client,
+        reader: LogReader,
+        nodes: &NodesReply,
+    ) -> Result<bool> {
         let names = nodes.names();
         // At least one line, which gives each node's position.
         let last = reader.last_lines_with_offline(nodes, self.lines.max(1)).await?;

@@ -319,11 +319,13 @@ pub(super) struct Stays {
     pub(super) former: Vec<NodeId>,
     /// The node's invitation, if that could still admit its thief.
     pub(super) open_invitation: Option<InviteKey>,
+    /// Whether the node was moved away from the site of its invitation.
+    pub(super) invited_elsewhere: bool,
 }
 
 /// Fetches the fingerprints of the records to retain.
 pub(super) async fn prints(client: &Client, of: &str) -> Result<Stays> {
-    let FingerprintsReply { prints, former, open_invitation } =
+    let FingerprintsReply { prints, former, open_invitation, invited_elsewhere } =
         client.get(&format!("/v1/prints/{of}")).await?;
-    Ok(Stays { retained: prints.read()?, former, open_invitation })
+    Ok(Stays { retained: prints.read()?, former, open_invitation, invited_elsewhere })
 }

@@ -275,7 +275,7 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     if args.json {
         let none = OutboxReply::default();
         print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered)?;
-return outcome;
+        return outcome;
     }
     let mut rows = Vec::new();
     for (node, reply) in &all {
@@ -321,7 +321,7 @@ return outcome;
     let list =
         if rows.is_empty() { nothing("no message waits", &gaps) } else { table(header, &rows) };
     print(&(list + &notes::describe(holders, &all) + &gaps))?;
-outcome
+    outcome
 }
 
 async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
@@ -337,7 +337,7 @@ async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     if args.json {
         let none = ParkedReply::default();
         print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered)?;
-return holders.check_allowed(&unanswered).await;
+        return holders.check_allowed(&unanswered).await;
     }
     let (mut rows, mut gaps) = (Vec::new(), holders.gaps(&unanswered));
     for (node, reply) in &all {
@@ -362,7 +362,7 @@ return holders.check_allowed(&unanswered).await;
     let list =
         if rows.is_empty() { nothing("nothing is parked", &gaps) } else { table(header, &rows) };
     print(&(list + &gaps))?;
-holders.check_allowed(&unanswered).await
+    holders.check_allowed(&unanswered).await
 }
 
 /// The target of a question about `group`. A node answers it for a deployer of the group's app.

@@ -192,8 +192,8 @@ impl Asker {
         let patience = self.timeout(patience);
         let mut pending: Vec<NodeId> = questions.iter().map(|question| question.node).collect();
         let mut lines = Vec::new();
-let mut failed = BTreeMap::new();
-let mut refused = BTreeSet::new();
+        let mut failed = BTreeMap::new();
+        let mut refused = BTreeSet::new();
 
         let all = async {
             while !questions.is_empty() {
@@ -204,10 +204,10 @@ let mut refused = BTreeSet::new();
                     match answer {
                         Answer::Line(line) => lines.push((node, line)),
                         Answer::Failed(why) => _ = failed.insert(node, why),
-Answer::Refused(why) => {
-refused.insert(node);
-failed.insert(node, why);
-}
+                        Answer::Refused(why) => {
+                            refused.insert(node);
+                            failed.insert(node, why);
+                        }
                         Answer::End => {
                             until = Instant::now() + patience;
                             if let Some(at) = pending.iter().position(|other| *other == node) {
@@ -223,11 +223,11 @@ failed.insert(node, why);
             Ok(()) => "its response was interrupted".into(),
             Err(error) if error.is::<Elapsed>() => format!("no response within {patience:.0?}"),
             Err(error) => {
-if let Some(ClientError::Refused(_)) = error.downcast_ref::<ClientError>() {
-refused.extend(pending.iter().copied());
-}
-error.to_string()
-}
+                if let Some(ClientError::Refused(_)) = error.downcast_ref::<ClientError>() {
+                    refused.extend(pending.iter().copied());
+                }
+                error.to_string()
+            }
         };
         for node in pending {
             failed.entry(node).or_insert_with(|| why.clone());
@@ -239,7 +239,8 @@ error.to_string()
 /// Fails if a query `is_refused` in a hardened mesh. In any other, released scripts rely on getting only a note.
 pub(super) async fn check_allowed(client: &Client, is_refused: bool) -> Result<()> {
     // An earlier release has no roster.
-    let is_failure = is_refused && fetch_roster(client).await.is_ok_and(|it| it.hardening.is_some());
+    let is_failure =
+        is_refused && fetch_roster(client).await.is_ok_and(|it| it.hardening.is_some());
     ensure!(
         !is_failure,
         "the result is incomplete, since a node has refused the request: use a key with the right (--operator-key), or \

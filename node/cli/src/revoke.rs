@@ -1,6 +1,7 @@
 //! `wattle access revoke`.
 
 mod exposure;
+pub(crate) mod invitation;
 mod names;
 mod preview;
 mod publisher;
@@ -16,8 +17,7 @@ use futures::TryStreamExt as _;
 use serde_json::json;
 use tokio::time::timeout;
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{InviteKey, NodeId};
-use wattle_contracts::key::SigningKey;
+use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey, Revocation, Revoked};
 use wattle_node_api::{
     Client, ClientError, MemberStatus, NodesReply, OperatorsReply, STORES_OF_ALL, StoreInfo,
@@ -137,7 +137,7 @@ impl Revoke {
         }
         safeguards.sign_again(&client, &signer).await?;
         if let Some(invitation) = preview.invitation {
-            revoke_invitation(&client, &signer, invitation).await.with_context(|| {
+            invitation::revoke(&client, &signer, invitation).await.with_context(|| {
                 format!(
                     "the node is revoked, but not its invitation: wattle access revoke {invitation}"
                 )
@@ -339,14 +339,6 @@ impl Revoke {
             }
         })
     }
-}
-
-/// Revokes the invitation of a revoked node. The other members that are known to have joined with it stay.
-async fn revoke_invitation(client: &Client, signer: &SigningKey, key: InviteKey) -> Result<()> {
-    let retained = prints(client, &key.to_string()).await?.retained;
-    let reason = "a node that joined with it was revoked".into();
-    let body = RecordBody::Revocation(Revocation { reason, retained });
-    put(client, signer, RecordKey::Revocation(Revoked::Invitation(key)), body).await
 }
 
 /// The ids of the nodes among `subjects`.

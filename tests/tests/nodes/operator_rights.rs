@@ -79,6 +79,39 @@ impl Office {
         self.mesh.node(name).invited(&invite.token).start().await
     }
 
+    async fn meets(&self, node: &TestNode) {
+        eventually("the node runs, and the office lists it", PATIENCE, async || {
+            node.try_nodes().await?;
+            let nodes = self.node.nodes().await;
+            holds(nodes.get(node.id()).is_some_and(|it| it.status == "alive"), nodes)
+        })
+        .await;
+    }
+
+    async fn replace(&self, old: &TestNode, name: &str, token: &str) -> TestNode {
+        let new = self.mesh.node(name).invited(token).args(["--replaces", old.id()]).start().await;
+        let marker = new.data().join("replaces");
+        eventually("it restarts", PATIENCE, async || holds(marker.exists(), &marker)).await;
+        self.meets(&new).await;
+        new
+    }
+
+    /// Stops `old`, and returns the invitation for its replacement.
+    async fn invite_instead_of(&self, old: &TestNode) -> String {
+        self.meets(old).await;
+        old.verb(["leave"]).await.ok();
+
+        let key = self.mesh.key().to_str().unwrap();
+        let data = self.node.data().to_str().unwrap();
+        eventually("the office misses the node", PATIENCE, async || {
+            let said =
+                command::wattle(["invite", "--key", key, "--replaces", old.id(), "--data", data])
+                    .await;
+            if said.code == Some(0) { Ok(said.stdout.trim().to_owned()) } else { Err(said.stderr) }
+        })
+        .await
+    }
+
     /// Runs a command on the laptop of `user`, which has nothing but the API's address.
     async fn on_laptop(&self, user: &str, line: &str) -> Answer {
         let mut command = Command::new(paths::wattle());
@@ -309,12 +342,12 @@ async fn a_site_operator_has_the_data_of_one_site_and_takes_over_while_the_line_
     with_key(&north, &key, "logs chain --site Harbour").await.ok();
     assert_refused(with_key(&north, &key, "logs chain").await, "has refused");
     for line in [
-"logs chain --site south",
-"logs chain --site south --follow",
-&format!("outbox --on {}", south.id()),
-&format!("outbox parked --on {}", south.id()),
-&format!("outbox waiting chain --on {}", south.id()),
-] {
+        "logs chain --site south",
+        "logs chain --site south --follow",
+        &format!("outbox --on {}", south.id()),
+        &format!("outbox parked --on {}", south.id()),
+        &format!("outbox waiting chain --on {}", south.id()),
+    ] {
         assert_refused(office.node.verb(line.split(' ')).await, "has refused");
         assert_refused(with_key(&office.node, &key, line).await, "has refused");
     }
@@ -355,4 +388,42 @@ async fn a_site_operator_has_the_data_of_one_site_and_takes_over_while_the_line_
     office.node.restart().await;
     office.as_admin(&format!("revoke {}", nora.public())).await.ok();
     until_it_says(&north, &key, "kv get chain/stock tea", "not an operator").await;
+}
+
+#[tokio::test]
+async fn a_replacement_or_rebuild_revokes_the_old_invitation_and_expels_no_other_machine() {
+    let office = Office::start().await;
+    let mesh = &office.mesh;
+    let is_ended = async |node: &TestNode| {
+        office.node.api(&format!("/v1/prints/{}", node.id())).await["open_invitation"].is_null()
+    };
+    let shared = mesh.invite(["--labels", "cell=north", "--uses", "3"]).await.token;
+    let first = mesh.node("first").invited(&shared).start().await;
+
+    // A machine joins after the revocation was signed, which would expel it.
+    let token = office.invite_instead_of(&first).await;
+    let late = mesh.node("late").invited(&shared).start().await;
+    office.meets(&late).await;
+    let second = office.replace(&first, "second", &token).await;
+    assert!(!is_ended(&late).await);
+
+    let token = office.invite_instead_of(&late).await;
+    let third = office.replace(&late, "third", &token).await;
+    eventually("the invitation is revoked", PATIENCE, async || {
+        holds(is_ended(&late).await, "it is open")
+    })
+    .await;
+
+    // The old machine is revoked before its replacement starts.
+    let token = office.invite_instead_of(&third).await;
+    office.as_admin(&format!("revoke {}", third.id())).await.ok();
+    let fourth = office.replace(&third, "fourth", &token).await;
+
+    for node in [&second, &fourth] {
+        assert!(!is_ended(node).await);
+        node.verb(["leave"]).await.ok();
+    }
+    let rebuild = format!("site rebuild north --yes --key {}", mesh.key().display());
+    until_it_works(&office.node, &office.admin, &rebuild).await;
+    assert!(is_ended(&second).await && is_ended(&fourth).await);
 }

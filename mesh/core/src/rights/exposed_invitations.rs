@@ -23,6 +23,16 @@ impl Rights {
         (is_open && !self.revoked(&Revoked::Invitation(body.key))).then_some(body.key)
     }
 
+    /// Whether the invitation of `node` names another site than the one that it belongs to now.
+    pub fn was_invited_elsewhere(&self, node: NodeId) -> bool {
+        let admitted = self.admitted(self.first(node));
+        let invitation = admitted.and_then(|it| it.first_certificate.invitation.as_ref());
+        let invited_to = invitation.and_then(|it| it.body.labels.get(CellName::LABEL));
+        invited_to
+            .zip(self.site_of(node))
+            .is_some_and(|(invited_to, site)| invited_to != site.as_str())
+    }
+
     /// Whether `invitation` is for a site of a hardened mesh, and a node that joined with it was revoked. A machine that
     /// is set up from a stick keeps the invitation's key, so its thief could otherwise come back under a new id.
     pub(super) fn is_exposed(&self, invitation: &InvitationBody) -> bool {

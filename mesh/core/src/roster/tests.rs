@@ -192,7 +192,9 @@ fn neither_an_abandoned_summary_nor_an_undescribed_member_makes_a_site() {
 #[test]
 fn a_moved_member_belongs_to_its_new_site_and_is_still_admitted_at_the_old_one() {
     let mut records = vec![admission(2, 40, &[("cell", "north"), ("role", "till")])];
+    assert!(!rights(&records).was_invited_elsewhere(node(2)));
     records.push(move_south(&records, AUTHORITY, 2));
+    assert!(rights(&records).was_invited_elsewhere(node(2)));
     assert_eq!(roster(&records).member(node(2)).unwrap().site(), cell("south"));
 
     let bound = rights(&records).bound_labels(node(2));

@@ -108,6 +108,9 @@ pub struct FingerprintsReply {
     /// The node's invitation, if that could still admit its thief.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_invitation: Option<InviteKey>,
+    /// Whether the node was moved away from the site of its invitation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub invited_elsewhere: bool,
 }
 
 /// The keys that have rights in the mesh.

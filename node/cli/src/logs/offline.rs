@@ -62,7 +62,7 @@ impl OfflineSites {
             _ => None,
         });
         let refusal = failed.remove(&here.id).filter(|_| refused.contains(&here.id));
-Ok(Self { offices: sites.collect(), own: Some(here.cell.clone()), refusal })
+        Ok(Self { offices: sites.collect(), own: Some(here.cell.clone()), refusal })
     }
 
     /// Whether an air gap separates `cell` from the connected node.

@@ -192,7 +192,7 @@ impl OutboxHolders {
     ) -> Result<(BTreeMap<NodeId, T>, Vec<UnansweredHolder<'_>>)> {
         let mut answers = BTreeMap::<NodeId, Covered<T>>::new();
         let mut failed = BTreeMap::new();
-let mut refused = Vec::<NodeId>::new();
+        let mut refused = Vec::<NodeId>::new();
         let is_far = |node: &NodeId| self.selected.get(node).is_some_and(|one| one.across_gap);
         let (far, near): (Vec<NodeId>, Vec<NodeId>) = nodes.iter().copied().partition(is_far);
         for batch in near.chunks(MAX_CONCURRENT) {
@@ -202,12 +202,17 @@ let mut refused = Vec::<NodeId>::new();
             let gathered = asker.gather::<Covered<T>>(questions, patience).await;
             answers.extend(gathered.lines);
             failed.extend(gathered.failed);
-refused.extend(gathered.refused);
+            refused.extend(gathered.refused);
         }
         failed.extend(far.into_iter().map(|node| (node, "it is across an air gap".into())));
         let missing = nodes.iter().filter(|node| !answers.contains_key(node)).filter_map(|node| {
             let why = failed.remove(node).unwrap_or_else(|| "its response was interrupted".into());
-            Some(UnansweredHolder { holder: self.selected.get(node)?, why, has_responded: false, is_refused: refused.contains(node) })
+            Some(UnansweredHolder {
+                holder: self.selected.get(node)?,
+                why,
+                has_responded: false,
+                is_refused: refused.contains(node),
+            })
         });
         let mut missing: Vec<_> = missing.collect();
         let answer = |(node, reply)| (node, self.answer_of(node, reply, &mut missing));
@@ -228,7 +233,12 @@ refused.extend(gathered.refused);
                  read. See `wattle store ls`",
                 first_few(unread_stores.iter().map(ToString::to_string).collect())
             );
-            unanswered.push(UnansweredHolder { holder, why, has_responded: true, is_refused: false });
+            unanswered.push(UnansweredHolder {
+                holder,
+                why,
+                has_responded: true,
+                is_refused: false,
+            });
         }
         answer
     }

@@ -76,7 +76,7 @@ impl Waiting {
         let (all, unanswered) = list(&holders, &args, &query).await?;
         if args.json {
             print_mesh(&holders, &json!({ "group": query.group }), &all, &unanswered)?;
-return holders.check_allowed(&unanswered).await;
+            return holders.check_allowed(&unanswered).await;
         }
 
         let mut rows = Vec::new();
@@ -107,7 +107,7 @@ return holders.check_allowed(&unanswered).await;
             table(header, &rows)
         };
         print(&(list + &notes))?;
-holders.check_allowed(&unanswered).await
+        holders.check_allowed(&unanswered).await
     }
 }
 

@@ -5,8 +5,8 @@ use serde::Serialize;
 use wattle_contracts::id::{InviteKey, NodeId};
 use wattle_node_api::{Client, Names, SitesReply};
 
+use super::invitation::OpenInvitation;
 use super::safeguards::signed_records;
-use crate::operator::prints;
 use crate::output::shown;
 use crate::questions::first_few;
 use crate::site::fetch_roster;
@@ -93,24 +93,13 @@ impl Preview {
 
     /// Adds the invitation with which the thief of `node` could join again.
     pub(super) async fn add_invitation_of(&mut self, client: &Client, node: NodeId) -> Result<()> {
-        let Some(invitation) = prints(client, &node.to_string()).await?.open_invitation else {
-            return Ok(());
-        };
-        let roster = fetch_roster(client).await?;
-        if roster.hardening.is_some() {
-            self.invitation = Some(invitation);
-            self.advice.push(format!(
-                "its invitation {invitation} is revoked with it. A machine that has used it, and is not known here \
-                 yet, needs a new one, and keeps its data: wattle node leave, then wattle up -d --invite TOKEN"
-            ));
-        } else {
-            self.advice.push(format!(
-                "a thief who has its invitation can join again; to prevent that: wattle access revoke {invitation}"
-            ));
-        }
+        let Some(open) = OpenInvitation::of(client, node).await? else { return Ok(()) };
+        self.invitation = open.ends.then_some(open.key);
+        self.advice.push(open.advice());
 
+        let roster = fetch_roster(client).await?;
         let names = Names::known_to(client).await?;
-        let others = members_of(&roster, invitation).into_iter().filter(|other| *other != node);
+        let others = members_of(&roster, open.key).into_iter().filter(|other| *other != node);
         let others: Vec<String> = others.map(|other| names.short(other)).collect();
         if !others.is_empty() {
             self.advice.push(format!(

@@ -10,6 +10,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
+use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RebuildSource, SiteRebuild, SiteRecord as _, StoreRebuild};
 use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::{AuthoritySigner as _, Invitation};
@@ -17,7 +18,7 @@ use wattle_mesh_core::health::list;
 use wattle_mesh_core::roster::closing::StoreFate;
 use wattle_mesh_core::roster::rebuild::{RebuildFacts, RebuildPlan, RebuildRefusal};
 use wattle_mesh_core::routing::carries;
-use wattle_node_api::{MemberStatus, SitesReply, last_write_text};
+use wattle_node_api::{Client, MemberStatus, SitesReply, last_write_text};
 use wattle_node_bundle::Stick;
 use wattle_node_local::timestamp;
 
@@ -28,6 +29,7 @@ use crate::bundle::{NewSite, Pack, fail_with};
 use crate::invite::InvitationArgs;
 use crate::operator::put;
 use crate::output::{print, print_json, rfc3339, shown};
+use crate::revoke::invitation::OpenInvitation;
 use crate::revoke::replacement::revoke;
 use crate::store::awaited::AwaitedStore;
 
@@ -102,7 +104,7 @@ impl Rebuild {
             // The order comes first: it tells a repeated command which machines are the old ones.
             put(&client, authority.key(), SiteRebuild::key(&site.id), order.to_body()).await?;
             for node in &plan.old {
-                let revoked = revoke(&client, authority.key(), *node, "its site was rebuilt").await;
+                let revoked = revoke_machine(&client, authority.key(), &survey, *node).await;
                 revoked.context("not all old machines are revoked: run the command again")?;
             }
         }
@@ -225,6 +227,20 @@ impl Rebuild {
         }
         wanted
     }
+}
+
+/// Revokes an old machine. Its invitation comes first, since a repeated command skips a revoked machine.
+async fn revoke_machine(
+    client: &Client,
+    signer: &SigningKey,
+    survey: &Survey,
+    node: NodeId,
+) -> Result<()> {
+    if let Some(invitation) = OpenInvitation::of_replaced(client, node).await? {
+        invitation.end(client, signer).await?;
+        eprintln!("wattle: note: {}: {}", shown(&survey.name(node)), invitation.advice());
+    }
+    revoke(client, signer, node, "its site was rebuilt").await
 }
 
 /// Whether `store` is one of the site's own, and no live machine that may serve it has its data.

@@ -6,12 +6,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{RecordKey, Revoked};
+use wattle_contracts::record::{Record, RecordKey, Revoked};
 use wattle_contracts::trust::{AuthoritySigner as _, Token};
 use wattle_mesh_core::names::is_name;
 use wattle_mesh_core::rights::RESERVED_LABEL_PREFIX;
@@ -27,8 +27,9 @@ use super::detach::started;
 use super::joining::{self, Joining};
 use super::options::Options;
 use crate::invite::read_token;
-use crate::operator::publish;
+use crate::operator::{causal_context, publish};
 use crate::output::{self, shown};
+use crate::revoke::invitation::{advise_revocation, publish_at_replacement};
 use crate::revoke::replacement::{check_dead, find, is_named, revocations};
 use crate::settings::{self, FILE};
 use crate::site::fetch_roster;
@@ -188,12 +189,14 @@ impl Replacement<'_> {
         }
 
         let records = match &self.signer {
-            Some(signer) => revocations(&client, signer, id).await?,
+            Some(signer) => {
+                advise_revocation(&client, id).await?;
+                revocations(&client, signer, id).await?
+            }
             None => self.token.revocations.clone(),
         };
         for record in &records {
-            let refused = "the mesh has refused the revocation; see: wattle invite --replaces";
-            publish(&client, record).await.context(refused)?;
+            publish_revocation(&client, record).await?;
         }
         eprintln!(
             "revoked {}; this node takes over its name, labels and replicas (see: wattle store ls)",
@@ -260,6 +263,33 @@ impl Replacement<'_> {
         );
         Ok(())
     }
+}
+
+/// Publishes one revocation. The replacement does not depend on that of the old node's invitation.
+async fn publish_revocation(client: &Client, record: &Record) -> Result<()> {
+    let outcome = match record.key {
+        RecordKey::Revocation(Revoked::Invitation(key)) => {
+            publish_at_replacement(client, record, key).await
+        }
+        _ => publish(client, record).await,
+    };
+    let Err(error) = outcome else { return Ok(()) };
+
+    // An operator, or an interrupted run of this command, has revoked it since the token was signed.
+    if causal_context(client, &record.key).await?.previous.is_some() {
+        return Ok(());
+    }
+
+    let RecordKey::Revocation(Revoked::Invitation(key)) = record.key else {
+        return Err(
+            error.context("the mesh has refused the revocation; see: wattle invite --replaces")
+        );
+    };
+    eprintln!(
+        "wattle: warning: the old node's invitation is not revoked: {error:#}. Once the office lists all machines of \
+         this site, check that they are yours, and run there: wattle access revoke {key}"
+    );
+    Ok(())
 }
 
 #[cfg(test)]

@@ -197,6 +197,7 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
     let records = mesh.records();
     let mut former = Vec::new();
     let mut open_invitation = None;
+    let mut invited_elsewhere = false;
     let prints = match (of.as_str(), revoked) {
         (_, revoked) if lacks_addressed(&state, mesh, revoked.as_ref().ok()) => {
             let why = "this node lacks the values and secrets of other sites, which this change \
@@ -221,6 +222,7 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
             let successor = mesh.rights().successor(node);
             all.extend(successor.map(|node| Fingerprint::of_member(node.as_bytes())));
             former = mesh.rights().before(node).map(|(node, _)| node).collect();
+            invited_elsewhere = mesh.rights().was_invited_elsewhere(node);
             open_invitation = mesh.rights().open_invitation_of(node, WallClock::default().now());
             all
         }
@@ -239,7 +241,10 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         (_, Err(error)) => return failure(StatusCode::BAD_REQUEST, error),
     };
     match Base64Wire::of(&prints) {
-        Ok(prints) => Json(FingerprintsReply { prints, former, open_invitation }).into_response(),
+        Ok(prints) => {
+            Json(FingerprintsReply { prints, former, open_invitation, invited_elsewhere })
+                .into_response()
+        }
         Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, error),
     }
 }
