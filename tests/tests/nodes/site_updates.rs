@@ -73,6 +73,9 @@ async fn each_site_proves_a_version_after_the_pilot_and_rolls_back_to_its_own() 
     let only =
         |site| [OsStr::new("apply"), second.as_os_str(), OsStr::new("--only"), OsStr::new(site)];
     assert!(office.verb(only("cell=west")).await.refused().contains("cell=west"));
+    let absent_pilot = counter(2, "\"visits\"").with("cell = \"north\"", "cell = \"west\"");
+    absent_pilot.write(&mesh, "absent.toml").await;
+    assert!(mesh.run(&office, "apply absent.toml --pause").await.refused().contains("cell=west"));
     let said = office.verb(only("cell=north")).await.ok();
     assert!(said.contains("1 of 2 sites keep their version"), "{said}");
     let said = office.apply(&second).await.ok();

@@ -83,10 +83,11 @@ pub(crate) enum ApplyError {
     /// Too many cells would have to connect to each other.
     #[error(transparent)]
     Hubs(#[from] TooManyHubs),
-    /// `--only` selects no node.
+    /// `--only`, or `first` with `--pause`, selects no node.
     #[error(
         "no node that this one knows has the labels {0}, so nothing was changed; see `wattle node \
-         ls` (only a central site, such as the office, knows all sites)"
+         ls` (only a central site, such as the office, knows all sites). The label `cell` has a \
+         site's id, which a rename does not change"
     )]
     NoSuchSite(wattle_contracts::id::LabelSelector),
     /// `first` selects an offline site.

@@ -71,9 +71,12 @@ impl Deployer {
         let nodes: Vec<_> =
             nodes.map(|one| (&one.about.labels, one.status == NodeStatus::Alive)).collect();
         let is_known = |one: &LabelSelector| nodes.iter().any(|(labels, _)| one.matches(labels));
+        // A pause confines the update to its pilots, as --only does. Without it, the update waits for them.
+        let pilots = policy.first.alternatives().filter(|_| request.pause && !view.is_partial);
         let unknown = only
             .alternatives()
             .chain(request.now_at.alternatives())
+            .chain(pilots)
             .find(|(_, _, it)| !is_known(it));
         if let Some((_, _, unknown)) = unknown {
             return Err(ApplyError::NoSuchSite(unknown));
