@@ -17,6 +17,7 @@ mod release_gate;
 mod replicated_stores;
 mod secrets;
 mod signer;
+mod site_names;
 mod site_operators;
 mod site_values;
 mod sites;

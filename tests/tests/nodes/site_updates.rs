@@ -133,6 +133,9 @@ async fn a_site_switches_only_in_its_own_window_or_when_it_is_told_to() {
     reaches(&office, "done scheduled").await;
 
     office.verb(["site", "rename", "south", "Süd", "--yes"]).await.ok();
+    let by_name = counter(9, "\"visits\"").with("cell = \"north\"", "cell = \"Süd\"");
+    let why = office.apply(&by_name.write(&mesh, "by-name.toml").await).await.refused();
+    assert!(why.contains("write cell=south"), "{why}");
     let now = ["apply", second.to_str().unwrap(), "--now", "--site", "Süd"];
     assert!(office.verb(now).await.ok().starts_with("applied"));
     reaches(&office, "done done").await;

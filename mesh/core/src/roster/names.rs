@@ -75,6 +75,14 @@ impl SiteNames {
         }
     }
 
+    /// The id of the open site that is called `label_value`; `None` if that is an id itself.
+    pub fn id_meant_by(&self, label_value: &str) -> Option<&CellName> {
+        if label_value.parse::<CellName>().is_ok_and(|id| self.sites.contains_key(&id)) {
+            return None;
+        }
+        self.called(&label_value.parse().ok()?).find(|id| !self.is_closed(id))
+    }
+
     /// The id of the open or planned site that is called `name`, or else of a new one, with whether it is new.
     pub fn find_or_add(&mut self, name: &SiteName) -> Result<(CellName, bool), NameError> {
         if self.called(name).any(|id| !self.is_closed(id)) {

@@ -334,6 +334,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         | ApplyError::Changed { .. }
         | ApplyError::Unguarded(_)
         | ApplyError::NoSuchSite(_)
+        | ApplyError::SiteByName { .. }
         | ApplyError::OfflinePilot(_)
         | ApplyError::AwaitsSite(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,

@@ -86,10 +86,15 @@ pub(crate) enum ApplyError {
     /// `--only`, or `first` with `--pause`, selects no node.
     #[error(
         "no node that this one knows has the labels {0}, so nothing was changed; see `wattle node \
-         ls` (only a central site, such as the office, knows all sites). The label `cell` has a \
-         site's id, which a rename does not change"
+         ls` (only a central site, such as the office, knows all sites)"
     )]
     NoSuchSite(wattle_contracts::id::LabelSelector),
+    /// The label `cell` has the name of a site instead of its id.
+    #[error(
+        "cell={name} selects no node, so nothing was changed: that is the name of a site, and \
+         labels have its id; write cell={id}"
+    )]
+    SiteByName { name: String, id: wattle_contracts::id::CellName },
     /// `first` selects an offline site.
     #[error(transparent)]
     OfflinePilot(#[from] wattle_mesh_core::offline::OfflinePilot),
@@ -209,6 +214,7 @@ impl Deployer {
                 stores.groups.contains(name)
             });
         }
+        self.check_site_ids(&app, &manifest.update, request)?;
         self.check_releases(&app, &manifest.update, request).await?;
         let links = self.links_with(&app);
         for (name, declared) in &manifest.components {
