@@ -6,7 +6,7 @@ mod program;
 mod ssh_key;
 
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{self, Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
@@ -147,10 +147,10 @@ impl Decryption {
         let mut command = Command::new("age");
         command.args(["--decrypt", "--identity", "-"]).arg(path::absolute(file)?);
         let mut age = Program::start(command.stdin(Stdio::piped()).stdout(output))?;
-        let sent = age.input()?.write_all(identity.as_bytes());
+        let sent = write_trimmed(age.input()?, &identity);
         age.finish().with_context(|| {
             format!(
-                "can't decrypt {} with {} (--identity names another key)",
+                "can't decrypt {} with {} (to use another key: --identity FILE)",
                 file.display(),
                 key.display()
             )
@@ -188,6 +188,7 @@ impl FromStr for Recipient {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
+        let text = text.trim();
         if text.starts_with("age1") {
             return Ok(Self::Age(text.into()));
         }
@@ -209,5 +210,25 @@ pub(crate) fn is_encrypted(path: &Path) -> bool {
 pub(crate) fn warn_of_name(path: &Path) {
     if path.extension().is_some_and(|last| last == "age") {
         eprintln!("wattle: {} is NOT encrypted: that needs --encrypt-to KEY", path.display());
+    }
+}
+
+/// Writes the lines of `text` without the spaces that pasting adds, and that `age` refuses.
+fn write_trimmed(mut to: impl Write, text: &str) -> io::Result<()> {
+    text.lines().try_for_each(|line| writeln!(to, "{}", line.trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pasted_keys_lose_their_spaces() {
+        let mut identity = Vec::new();
+        write_trimmed(&mut identity, "# ann \r\n  \r\n AGE-SECRET-KEY-1 ").unwrap();
+        assert_eq!(identity, b"# ann\n\nAGE-SECRET-KEY-1\n");
+
+        let recipient: Recipient = " age1abc\r".parse().unwrap();
+        assert!(matches!(recipient, Recipient::Age(key) if key == "age1abc"));
     }
 }
