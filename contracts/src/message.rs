@@ -7,6 +7,7 @@ mod address;
 mod envelope;
 mod id_owner;
 mod inbox;
+mod inherited_ids;
 mod outbox_call;
 mod request;
 mod site;
@@ -22,6 +23,7 @@ pub use self::address::Address;
 pub use self::envelope::{Envelope, FromLog, MessageIds};
 pub use self::id_owner::{IdOwner, OutboxTag, OwnerTag};
 pub use self::inbox::{BatchOutcome, InboxEntry, InboxKey, InboxVerdict};
+pub use self::inherited_ids::InheritedIds;
 pub use self::outbox_call::{
     MessageDestination, MessageTime, OutboxError, OutboxPlan, OutboxRequest, OutboxStep,
     OutcomeReply,

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::stamp::{ENVELOPE, MAGIC};
-use super::{Group, MessageId, OutboxTag};
+use super::{Group, InheritedIds, MessageId, OutboxTag};
 use crate::id::{AppName, CellName, NodeId};
 use crate::wire;
 
@@ -45,9 +45,10 @@ pub struct FromLog {
     pub site: Option<CellName>,
     /// A new id that the inbox records now, even if it has the message already. A restore to any earlier moment lacks it.
     pub bookmark: Option<MessageId>,
-    /// The store of the log, unless that is on a node. The ids that name no owner count within it. The stores from whose backups
-    /// it was filled follow, since an inbox may have its rows under those.
-    pub outboxes: Vec<OutboxTag>,
+    /// The store of the log, unless that is on a node. The ids that name no owner count within it.
+    pub outbox: Option<OutboxTag>,
+    /// The former stores under which the inbox may have the message, or those of `after`.
+    pub inherited: InheritedIds,
 }
 
 /// A list of ids that names each run of one publisher once.
@@ -122,7 +123,7 @@ mod tests {
         let wrapped = envelope.wrap(b"tea".to_vec());
         let (seven, eight) = ("07".repeat(32), "08".repeat(32));
         let golden =
-            format!("020105010103612f6202{seven}0201fb2c01{eight}010100020000000000000000746561");
+            format!("020105010103612f6202{seven}0201fb2c01{eight}01010002000000000000000000746561");
         assert_eq!(hex::encode(&wrapped[MAGIC.len()..]), golden);
         assert_eq!(Envelope::split(&wrapped), (envelope, &b"tea"[..]));
 

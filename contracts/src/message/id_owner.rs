@@ -70,9 +70,6 @@ impl IdOwner {
 }
 
 impl OutboxTag {
-    /// Maximum number of stores by which one log is known.
-    pub const MAX_PER_LOG: usize = 8;
-
     /// The tag of the instance of `store` at `site`.
     pub fn new(store: &str, site: &str) -> Self {
         Self { store: OwnerTag::of_name(store), site: OwnerTag::of_name(site) }

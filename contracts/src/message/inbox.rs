@@ -49,17 +49,17 @@ const INSTALL: [&str; 6] = [
 
 /// Gives each pair of a stream and a sequence in `$1` a digit: 1 if the inbox has that message. A third value says whether the
 /// run that begins at -1 counts. If `$4` has the rest of a stream and a sequence, a digit follows for each former name of
-/// the group `$2`, while `$3` has the component of each declared group. A stream counts with each of the suffixes in `$5`.
-const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor) AS (\
-       SELECT key, value ->> 0, value ->> 1, value ->> 2 FROM json_each($1) UNION ALL \
-       SELECT json_array_length($1), name || ($4 ->> 0), $4 ->> 1, 1 FROM wattle_inbox_groups AS former \
+/// the group `$2`, while `$3` has the component of each declared group. A stream counts with each of the suffixes in its last value.
+const LOOK_UP: &str = "WITH asked (rank, name, sequence, trusts_floor, suffixes) AS (\
+       SELECT key, value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each($1) UNION ALL \
+       SELECT json_array_length($1), name || ($4 ->> 0), $4 ->> 1, 1, $4 ->> 2 FROM wattle_inbox_groups AS former \
        WHERE name = beside AND name <> $2 AND name NOT IN (SELECT key FROM json_each($3)) AND $4 <> 'null' \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = former.name AND beside <> name \
          AND component <> former.component AND component = (SELECT value FROM json_each($3) WHERE key = $2) \
          AND beside NOT IN (SELECT key FROM json_each($3))) \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = former.name AND beside = $2) \
        AND NOT EXISTS (SELECT 1 FROM wattle_inbox_groups WHERE name = $2 AND beside = former.name)) \
-     SELECT coalesce(group_concat(EXISTS (SELECT 1 FROM json_each($5) AS suffix WHERE trusts_floor \
+     SELECT coalesce(group_concat(EXISTS (SELECT 1 FROM json_each(suffixes) AS suffix WHERE trusts_floor \
        AND coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name || suffix.value AND first = -1), -1) >= sequence \
        OR coalesce((SELECT last FROM wattle_inbox_position WHERE stream = name || suffix.value \
          AND first BETWEEN 0 AND sequence ORDER BY first DESC LIMIT 1), -1) >= sequence), \
@@ -97,6 +97,8 @@ pub struct InboxKey {
     pub stream: String,
     /// The message's sequence.
     pub sequence: i64,
+    /// The outboxes whose own entries count, besides those that count for all senders.
+    pub outboxes: BTreeSet<OutboxTag>,
 }
 
 /// The entry of one message in its subscriber's inbox.
@@ -124,8 +126,6 @@ pub struct InboxEntry {
     pub formerly: Vec<InboxKey>,
     /// See [`FromLog::bookmark`](super::FromLog::bookmark).
     pub bookmark: Option<InboxKey>,
-    /// The outboxes whose own entries count, besides those that count for all senders.
-    pub outboxes: BTreeSet<OutboxTag>,
     /// The outboxes for which the message is recorded. Without any, it counts for all senders.
     pub confined_to: BTreeSet<OutboxTag>,
     /// Whether its deadline has passed.
@@ -186,19 +186,16 @@ impl InboxEntry {
         let own = self.after.iter().chain(&self.key).map(|key| (key, true));
         let keys = own.chain(self.formerly.iter().map(|key| (key, self.key.is_some())));
         let pairs: serde_json::Value = keys
-            .map(|(key, trusts_floor)| json!([key.stream, key.sequence, trusts_floor]))
+            .map(|(key, trusts_floor)| {
+                json!([key.stream, key.sequence, trusts_floor, key.suffixes()])
+            })
             .collect();
-        let renamed = self
-            .key
-            .as_ref()
-            .filter(|_| self.is_first_try)
-            .and_then(|key| Some(json!([key.stream.strip_prefix(&self.group)?, key.sequence])));
+        let renamed = self.key.as_ref().filter(|_| self.is_first_try).and_then(|key| {
+            Some(json!([key.stream.strip_prefix(&self.group)?, key.sequence, key.suffixes()]))
+        });
         let [group, declared] = self.groups();
-        let suffixes: serde_json::Value =
-            self.outboxes.iter().map(ToString::to_string).chain([String::new()]).collect();
-        let [pairs, renamed, suffixes] =
-            [pairs, renamed.into(), suffixes].map(|it| SqlValue::Text(it.to_string()));
-        let parameters = vec![pairs, group, declared, renamed, suffixes];
+        let [pairs, renamed] = [pairs, renamed.into()].map(|it| SqlValue::Text(it.to_string()));
+        let parameters = vec![pairs, group, declared, renamed];
         SqlStatement { text: LOOK_UP.into(), parameters, returns_rows: true }
     }
 
@@ -253,7 +250,7 @@ impl InboxEntry {
         }
 
         let streams = self.confined_to.iter().map(|outbox| format!("{}{outbox}", key.stream));
-        streams.map(|stream| InboxKey { stream, sequence: key.sequence }).collect()
+        streams.map(|stream| InboxKey { stream, ..key.clone() }).collect()
     }
 
     fn groups(&self) -> [SqlValue; 2] {
@@ -262,6 +259,10 @@ impl InboxEntry {
 }
 
 impl InboxKey {
+    fn suffixes(&self) -> Vec<String> {
+        [String::new()].into_iter().chain(self.outboxes.iter().map(ToString::to_string)).collect()
+    }
+
     fn forget(&self, below: i64) -> [SqlStatement; 2] {
         FORGET.map(|text| self.statement(text, &[below]))
     }

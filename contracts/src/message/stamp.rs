@@ -6,7 +6,7 @@
 use super::id_owner::ON_NODE;
 use serde::{Deserialize, Serialize};
 
-use super::{Group, IdOwner, MessageId, OutboxTag, OwnerTag};
+use super::{Group, IdOwner, InheritedIds, MessageId, OutboxTag, OwnerTag};
 use crate::id::{ComponentId, Digest, NodeId};
 use crate::trust::UnixMillis;
 use crate::wire;
@@ -38,13 +38,15 @@ pub struct Stamp {
     pub is_again: bool,
 }
 
-/// The earlier names under which an inbox may have a row.
+/// The other names under which an inbox may have a row.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Formers {
     /// See [`FromLog::formerly`](super::FromLog::formerly).
     pub groups: Vec<Group>,
-    /// See [`FromLog::outboxes`](super::FromLog::outboxes).
-    pub outboxes: Vec<OutboxTag>,
+    /// See [`FromLog::outbox`](super::FromLog::outbox).
+    pub outbox: Option<OutboxTag>,
+    /// See [`FromLog::inherited`](super::FromLog::inherited).
+    pub inherited: InheritedIds,
 }
 
 impl Stamp {
@@ -142,7 +144,8 @@ mod tests {
         assert_eq!(hex::encode(&stamped), golden);
         let formers = Formers {
             groups: vec!["chain/books".parse().unwrap()],
-            outboxes: vec![OutboxTag::new("chain/shop", "north")],
+            outbox: Some(OutboxTag::new("chain/shop", "north")),
+            inherited: InheritedIds::default(),
         };
         let stamped = Stamp::wrap_formers(&formers, stamped);
         assert_eq!(Stamp::split_formers(&stamped).0, formers);

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
+use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
 use crate::error::{BackendError, SettingsError, Variant};
@@ -58,6 +59,17 @@ pub fn embedded(folder: &Path) -> Result<Arc<dyn Databases>, SettingsError> {
         _ = folder;
         let name = wattle_contracts::record::Backend::EMBEDDED;
         Err(SettingsError::NotBuiltIn { contract: "wattle:sql", name, feature: "sqlite" })
+    }
+}
+
+/// Prepares the database `file` of the store `source` for [`Databases::import`] into another one, of `provider`. Blocks.
+pub fn mark_source(file: &Path, source: OutboxTag, provider: &ComponentId) -> Result<(), SqlError> {
+    #[cfg(feature = "sqlite")]
+    return sqlite::mark_source(file, source, &provider.to_string());
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = (file, source, provider);
+        Err(has_no_files())
     }
 }
 

@@ -261,7 +261,14 @@ impl Generation {
     pub(crate) fn head(&self) -> BackupHead {
         let About { instance, contract, taken_ms, origin, .. } = self.about.clone();
         let taken_at = timestamp::rfc3339(taken_ms);
-        BackupHead { version: BACKUP_VERSION, contract, store: instance.store, taken_at, origin }
+        BackupHead {
+            version: BACKUP_VERSION,
+            contract,
+            store: instance.store.clone(),
+            taken_at,
+            origin,
+            instance: Some(instance),
+        }
     }
 
     /// Writes it to a file for `wattle store restore`, which outlasts the generation.

@@ -193,7 +193,7 @@ impl Plan {
     }
 }
 
-fn without_subscriptions() -> App {
+pub(crate) fn without_subscriptions() -> App {
     let manifest = Manifest::parse("app.toml", MANIFEST).unwrap();
     let mut app = App::new(manifest.app);
     app.links = manifest.links;

@@ -27,9 +27,14 @@ impl Database {
     }
 
     pub(crate) fn back_up(&mut self) {
-        let mut backup = Connection::open_in_memory().unwrap();
-        Backup::new(&self.connection, &mut backup).unwrap().step(-1).unwrap();
-        self.backups.push(backup);
+        self.backups.push(self.copy().connection);
+    }
+
+    /// Another database with the same data.
+    pub(crate) fn copy(&self) -> Self {
+        let mut connection = Connection::open_in_memory().unwrap();
+        Backup::new(&self.connection, &mut connection).unwrap().step(-1).unwrap();
+        Self { connection, backups: Vec::new() }
     }
 
     /// Goes back to one of the last backups, and returns its index.

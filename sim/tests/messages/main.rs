@@ -16,6 +16,7 @@ mod app;
 mod contents;
 mod database;
 mod disk;
+mod former_stores;
 mod messages;
 mod network;
 mod on_node;

@@ -355,9 +355,14 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
     // The inbox still recognizes an app's own row when its database is restored under another name.
     run(chain, south, "chain/till", "send hq sales.south SELECT 1", "ok(").await;
     insert_row(chain, "chain/shop", 1, "row").await;
+    // Like a backup from before the log's first write, this one does not name its store.
+    let forget = "DELETE FROM wattle_outbox_state WHERE name = 'store'";
+    chain.as_admin(south, &["sql", "chain/shop", "--cell", "south", forget]).await.ok();
     let file = chain.mesh.folder().join("shop.backup");
     let file = file.to_str().unwrap();
     chain.as_admin(south, &["store", "backup", "chain/shop", file, "--cell", "south"]).await.ok();
+    // The former store has no say in the ids after the backup.
+    insert_row(chain, "chain/shop", 2, "late").await;
     let kiosk =
         "[provider.kiosk]\ncontract = \"wattle:sql\"\non = { cell = \"south\" }\nper = \"cell\"\n";
     apply(
@@ -377,7 +382,7 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
         .ok();
     insert_row(chain, "chain/kiosk", 1, "again").await;
     insert_row(chain, "chain/kiosk", 2, "next").await;
-    has_seen(chain, "new@south old@south row@south next@south").await;
+    has_seen(chain, "new@south old@south row@south late@south next@south").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -209,7 +209,8 @@ impl Handling {
         let (carried, stamped) = Stamp::split_formers(stamped);
         let formerly = log.as_ref().map_or(carried, |log| Formers {
             groups: log.formerly.clone(),
-            outboxes: log.outboxes.clone(),
+            outbox: log.outbox,
+            inherited: log.inherited.clone(),
         });
         let (stamp, published) = Stamp::split(stamped);
         body.drain(..body.len() - published.len());
@@ -313,12 +314,8 @@ impl Handling {
             // The sequence of a row changes when its node restarts, and its id does not.
             (Some(log), Some(Stamp { id, floor, .. }), _) if log.is_first => {
                 // An id without an owner gets its outbox as one, so that no other sender can use it up.
-                let owner = log
-                    .outboxes
-                    .first()
-                    .copied()
-                    .filter(|_| IdOwner::of(id.publisher).is_none())
-                    .map(IdOwner::Store);
+                let owner =
+                    log.outbox.filter(|_| IdOwner::of(id.publisher).is_none()).map(IdOwner::Store);
                 let publisher =
                     owner.map_or(id.publisher, |it| it.publisher(*id.publisher.as_bytes()));
                 Memory::Run { id: MessageId { publisher, ..id }, first: id.sequence, floor }

@@ -1,9 +1,11 @@
 //! The entry that a subscriber's inbox records for a message.
 
+use std::collections::BTreeSet;
+
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::message::{
-    Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp,
+    Formers, Group, IdOwner, InboxEntry, InboxKey, MessageId, OutboxTag, Stamp,
 };
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::trust::UnixMillis;
@@ -70,10 +72,7 @@ pub fn inbox_entry(
     let after: Vec<MessageId> = log.iter().flat_map(|log| log.after.iter()).collect();
     let named = if asked.is_some() { after.as_slice() } else { std::slice::from_ref(id) };
     let bookmark = log.as_ref().and_then(|log| log.bookmark);
-    // A lookup changes nothing for other senders, so the log's word is enough for it.
-    let lacks_owner = after.iter().chain([id]).any(|it| IdOwner::of(it.publisher).is_none());
-    let claimed = formerly.outboxes.iter().take(OutboxTag::MAX_PER_LOG).filter(|_| lacks_owner);
-    let recorded_under = |outbox: &OutboxTag| desired.message_grants().inbox_tag(*outbox);
+    let key = |group: &Group, id| inbox_key(group, id, outboxes_of(id, formerly, scope));
 
     let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
     let declared = subscriptions.map(|it| {
@@ -91,21 +90,10 @@ pub fn inbox_entry(
         formerly: formerly
             .groups
             .iter()
-            .flat_map(|former| named.iter().map(|id| key(former, *id)))
+            .flat_map(|former| named.iter().map(move |id| key(former, *id)))
             .collect(),
         bookmark: bookmark.map(|bookmark| key(asked.unwrap_or(group), bookmark)),
-        outboxes: scope
-            .outboxes
-            .iter()
-            .chain(claimed)
-            .flat_map(|it| [*it, recorded_under(it)])
-            .collect(),
-        confined_to: scope
-            .outboxes
-            .iter()
-            .filter(|_| scope.is_confined)
-            .map(recorded_under)
-            .collect(),
+        confined_to: scope.outboxes.iter().filter(|_| scope.is_confined).copied().collect(),
         is_late,
     }))
 }
@@ -141,11 +129,22 @@ fn inbox_of(
     Some(at_site.unwrap_or(StoreInstance { store, site: None }))
 }
 
-fn key(group: &Group, id: MessageId) -> InboxKey {
+/// The outboxes under which an inbox may have `id`. A lookup changes nothing for other senders, so the log's word is enough.
+fn outboxes_of(id: MessageId, claimed: &Formers, scope: &IdScope) -> BTreeSet<OutboxTag> {
+    if IdOwner::of(id.publisher).is_some() {
+        return BTreeSet::new();
+    }
+
+    let present = scope.outboxes.iter().copied().chain(claimed.outbox);
+    present.chain(claimed.inherited.outboxes_of(id)).collect()
+}
+
+fn inbox_key(group: &Group, id: MessageId, outboxes: BTreeSet<OutboxTag>) -> InboxKey {
     let first = *Epoch::of(id.sequence).sequences().start();
     InboxKey {
         stream: format!("{group} {} {first}", id.publisher),
         sequence: number(id.sequence - first),
+        outboxes,
     }
 }
 
@@ -161,6 +160,18 @@ mod tests {
 
     use super::*;
     use crate::routing::fixture;
+
+    #[test]
+    fn an_id_with_an_owner_is_looked_up_under_no_outbox() {
+        let shop = OutboxTag::new("chain/shop", "north");
+        let claimed = Formers { outbox: Some(shop), ..Formers::default() };
+        let outboxes = |publisher| {
+            outboxes_of(MessageId { publisher, sequence: 1 }, &claimed, &IdScope::default())
+        };
+
+        assert!(outboxes(IdOwner::Store(shop).publisher([1; 32])).is_empty());
+        assert!(outboxes(NodeId::from_bytes([1; 32])).contains(&shop));
+    }
 
     #[test]
     fn a_group_of_another_version_is_not_taken_for_one_without_an_inbox() {

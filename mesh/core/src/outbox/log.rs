@@ -26,6 +26,7 @@ mod declared;
 mod entries;
 mod floor;
 mod following;
+mod former_stores;
 mod history;
 mod jobs;
 mod links;
@@ -41,7 +42,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Subject};
-use wattle_contracts::message::{Group, GroupSite, MessageId, OutboxTag};
+use wattle_contracts::message::{Group, GroupSite, InheritedIds, MessageId, OutboxTag};
 use wattle_contracts::provider::{SqlError, SqlReply};
 use wattle_contracts::record::App;
 use wattle_contracts::trust::UnixMillis;
@@ -54,6 +55,8 @@ pub use self::carried::{
 use self::catch_up::Probe;
 use self::declared::DeclaredInboxes;
 pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};
+pub use self::former_stores::mark_restored_outbox;
+use self::former_stores::outbox_tag;
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
 pub use self::jobs::{LogSession, Order, OrderError, Remaining, Replay, Ticket};
@@ -200,8 +203,11 @@ pub(super) struct Logs {
 struct Log {
     id: LogId,
     name: LogName,
-    /// See [`FromLog::outboxes`](wattle_contracts::message::FromLog::outboxes).
-    outboxes: Vec<OutboxTag>,
+    /// See [`FromLog::outbox`](wattle_contracts::message::FromLog::outbox).
+    outbox: Option<OutboxTag>,
+    /// Whether the database has that tag, or a write with it has begun.
+    is_named: bool,
+    inherited: InheritedIds,
     on_node: Option<OnNode>,
     /// Number of times that it has discarded all that it knew.
     resets: u64,
@@ -369,7 +375,7 @@ impl Outbox {
                         (log.name.store.clone(), node.readable_below(outbox.next));
                     LogTask::OnNode(NodeTask { provider, request: request.clone(), below })
                 }
-                None => LogTask::Run(tables::statements(&request, log.has_tables)),
+                None => LogTask::Run(tables::statements(&request, log.has_tables, log.outbox)),
             };
             log.running = Some(request);
             Some(task)
@@ -406,7 +412,10 @@ impl Outbox {
             };
 
             match (request, reply) {
-                (_, Reply::Loaded(values, usage)) => outbox.loaded(log, values, usage, cx, out),
+                (_, Reply::Loaded(values, usage, last)) => {
+                    outbox.loaded(log, &values, usage, cx, out);
+                    log.inherit(&values, last);
+                }
                 (Request::Scan(scan), Reply::Rows(rows)) => {
                     outbox.scanned(log, &scan, rows, cx, out)
                 }
@@ -485,6 +494,9 @@ impl Outbox {
         out: &mut LogOutput,
     ) -> Option<Request> {
         if log.load != Load::Nothing {
+            if !log.is_on_node() {
+                log.outbox = outbox_tag(cx.desired, &log.name.store).or(log.outbox);
+            }
             return Some(Request::Load);
         }
 
@@ -547,7 +559,9 @@ impl Log {
         Self {
             id,
             name,
-            outboxes: Vec::new(),
+            outbox: None,
+            is_named: false,
+            inherited: InheritedIds::default(),
             on_node: None,
             resets: 0,
             load: Load::All,

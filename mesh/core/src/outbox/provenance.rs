@@ -257,7 +257,8 @@ impl OriginCheck<'_> {
         }
 
         // The handler's side reads the stamp in the same two steps.
-        let stamp = Stamp::split(Stamp::split_formers(stamped).1).0;
+        let (formers, stamped) = Stamp::split_formers(stamped);
+        let stamp = Stamp::split(stamped).0;
         let publisher = envelope.published_by.unwrap_or(delivery.remembered_as());
         self.check_id(publisher, stamp.map(|stamp| stamp.id))?;
 
@@ -272,13 +273,14 @@ impl OriginCheck<'_> {
         };
         let mut origin = self.verify(claim)?;
         if stamp.is_some_and(|stamp| IdOwner::of(stamp.id.publisher).is_none()) {
-            origin.id_scope =
-                self.id_scope(claim, log.and_then(|log| log.outboxes.first().copied()))?;
+            // A site's copy may outlast its outbox, and must not be refused for that.
+            let of_copy = formers.outbox.filter(|_| self.believes(&(self.peer)(publisher)));
+            origin.id_scope = self.id_scope(claim, log.and_then(|log| log.outbox).or(of_copy))?;
         }
         Ok(Some(origin))
     }
 
-    /// The scope of an id without an owner. Its log has `named` the outbox, unless it is a copy, as in a bundle.
+    /// The scope of an id without an owner. Unless its outbox is `named`, each that grants the subject counts.
     fn id_scope(
         &self,
         claim: OriginClaim<'_>,
@@ -286,7 +288,9 @@ impl OriginCheck<'_> {
     ) -> Result<IdScope, OriginRefusal> {
         let grants = self.desired.message_grants();
         let peer = (self.peer)(claim.publisher);
-        let is_confined = self.rights.is_hardened() && !self.believes(&peer);
+        let is_checked = self.rights.is_hardened() && !self.believes(&peer);
+        // A central node is honest, but a site may have written the row that it sends.
+        let is_confined = is_checked || (self.rights.is_hardened() && named.is_some());
 
         let mut outboxes: BTreeSet<OutboxTag> = named.into_iter().collect();
         if named.is_none() {
@@ -298,10 +302,9 @@ impl OriginCheck<'_> {
 
         // A store that is no outbox now may be the former or the future name of another site's.
         outboxes.retain(|it| {
-            !is_confined
-                || (grants.is_outbox(it.store) && grants.may_serve(self.rights, &peer, *it))
+            !is_checked || (grants.is_outbox(it.store) && grants.may_serve(self.rights, &peer, *it))
         });
-        if is_confined && outboxes.is_empty() {
+        if is_checked && outboxes.is_empty() {
             return Err(OriginRefusal::Id(claim.publisher));
         }
         Ok(IdScope { outboxes, is_confined })

@@ -49,6 +49,7 @@ pub(super) use self::read_only::ReadOnlyFile;
 use self::reading::ReadTransaction;
 use self::replica::Lead;
 pub(super) use self::replica::SqliteReplica;
+pub(super) use self::transfer::mark_source;
 pub use self::transfer::{drop_outbox, record_migrations, recorded_migrations};
 use crate::error::BackendError;
 use crate::sql::files::{CHECKSUMS, FILE};

@@ -38,6 +38,7 @@ impl DataAccess {
             store: past.instance().store.clone(),
             taken_at: timestamp::rfc3339(past.time),
             origin: Some(origin),
+            instance: Some(past.instance().clone()),
         };
 
         let mut writer = Writer::new(out.clone());

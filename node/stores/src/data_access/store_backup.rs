@@ -57,6 +57,8 @@ struct ServedStore {
     providers: Arc<dyn ProviderAccess>,
     /// The name under which the data is kept.
     id: ComponentId,
+    /// Its instance on this node, if it is an embedded store of that name.
+    instance: Option<StoreInstance>,
     contract: String,
     access: Access,
 }
@@ -101,6 +103,7 @@ impl DataAccess {
                     store: store.id.clone(),
                     taken_at,
                     origin,
+                    instance: store.instance.clone(),
                 })
                 .await?;
                 Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out).await?)))
@@ -183,7 +186,7 @@ impl DataAccess {
                 if replace { "restore, replace" } else { "restore" }.into(),
             )?;
         }
-        let instance = self.state.own_instance(&store.id);
+        let instance = store.instance.clone();
         let wants_id = matches!(step, RestoreStep::Begin { wants_id: true, .. });
         let id = self
             .origin_of(&store.id)
@@ -284,7 +287,8 @@ impl DataAccess {
 
     fn store(&self, id: &ComponentId, contract: &str, access: Access) -> ServedStore {
         let providers = Arc::clone(&self.providers);
-        ServedStore { providers, id: id.clone(), contract: contract.to_owned(), access }
+        let instance = self.state.own_instance(id);
+        ServedStore { providers, id: id.clone(), instance, contract: contract.to_owned(), access }
     }
 }
 

@@ -305,11 +305,14 @@ impl Outbox {
         }
 
         let (recorded, unchecked) = recorded.part(position.unchecked, MAX_RUNS);
+        let asked = [&marks, &waiting, &recorded].into_iter().flat_map(IdSet::run_starts);
+        let inherited = log.inherited.about(asked);
         Some(CarriedQuestion {
             queue: queue.clone(),
             round: position.round?,
             via,
-            outboxes: log.outboxes.clone(),
+            outbox: log.outbox,
+            inherited,
             inbox: position.inbox.clone(),
             marks,
             formerly: log.other_names(queue),

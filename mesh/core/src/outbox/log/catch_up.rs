@@ -224,12 +224,12 @@ impl CatchUp {
         let least = if walked { 1 } else { QUESTION_SIZE };
         let position = &log.subscribers.get(&self.queue)?.position;
         let own = FromLog {
-            outboxes: log.outboxes.clone(),
+            outbox: log.outbox,
             inbox: position.inbox.clone(),
             question: Some(self.queue.clone()),
             ..FromLog::default()
         };
-        let about = if self.can_ask && self.bookmark.is_none() {
+        let mut about = if self.can_ask && self.bookmark.is_none() {
             self.bookmark = Some(bookmarks.next(&self.queue)?);
             // The messages of those groups may have come to this queue behind newer ones.
             self.has_found |= !position.formers().is_empty();
@@ -251,6 +251,7 @@ impl CatchUp {
             return Some(false);
         };
 
+        about.inherited = log.inherited.about(about.after.iter());
         out.actions.push(log.question(&self.queue, about.clone(), cx)?);
         self.asked = Some(about);
         Some(true)
@@ -381,7 +382,8 @@ impl Log {
         let position = &self.subscribers.get(queue)?.position;
         let heads = position.heads();
         let about = FromLog {
-            outboxes: self.outboxes.clone(),
+            outbox: self.outbox,
+            inherited: self.inherited.about(heads.iter().copied()),
             inbox: position.inbox.clone(),
             question: Some(queue.clone()),
             after: heads.iter().copied().collect(),

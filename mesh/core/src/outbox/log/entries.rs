@@ -188,7 +188,7 @@ impl<T: LogEntries> View<'_, T> {
                 true
             })?;
         }
-        Ok(Reply::Loaded(values, usage))
+        Ok(Reply::Loaded(values, usage, Vec::new()))
     }
 
     fn scan(&self, scan: &Scan, below: i64) -> Result<Result<Reply, SqlError>, T::Error> {

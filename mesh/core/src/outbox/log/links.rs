@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::CellName;
-use wattle_contracts::message::{DeliveryReply, DeliveryStop, FromLog, Group, Stamp};
+use wattle_contracts::message::{DeliveryReply, DeliveryStop, FromLog, Group, MessageIds, Stamp};
 use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
@@ -264,12 +264,14 @@ impl Outbox {
                 needs_bookmark.then(|| self.logs.links.bookmarks.next(&sending.group)).flatten();
 
             // The inbox can go back in time between two messages of a delivery.
-            let after = match previous.insert(link.log, bookmark.unwrap_or(link.key.id())) {
-                Some(previous) if position.inbox.is_some() => [previous].into_iter().collect(),
-                _ => position.heads().iter().copied().collect(),
-            };
+            let after: MessageIds =
+                match previous.insert(link.log, bookmark.unwrap_or(link.key.id())) {
+                    Some(previous) if position.inbox.is_some() => [previous].into_iter().collect(),
+                    _ => position.heads().iter().copied().collect(),
+                };
             // The inbox must not forget what it lacks of a gap: a restore of the log can take back the report, and bring the rows.
             let lowest = log.usage.lowest.get(&link.key.id().publisher).copied();
+            let inherited = log.inherited.about(after.iter().chain([link.key.id()]));
             Some(FromLog {
                 inbox: position.inbox.clone(),
                 after,
@@ -280,7 +282,8 @@ impl Outbox {
                 formerly: link.formerly().to_vec(),
                 site: link.details.as_ref().and_then(|details| details.site.clone()),
                 bookmark,
-                outboxes: log.outboxes.clone(),
+                outbox: log.outbox,
+                inherited,
             })
         };
         sending.sequences.iter().map(&mut envelope).collect()

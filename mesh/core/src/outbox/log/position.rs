@@ -129,6 +129,11 @@ impl Position {
         self.marks.iter().map(|mark| mark.id).filter(|_| self.inbox == self.recorded_in)
     }
 
+    /// Its heads and its marks, in any inbox.
+    pub(super) fn ids(&self) -> impl Iterator<Item = MessageId> {
+        self.heads.iter().copied().chain(self.marks.iter().map(|mark| mark.id))
+    }
+
     /// Makes the answers to all earlier questions across an air gap invalid.
     pub(super) fn end_round(&mut self) {
         self.round = self.round.map(|round| round.wrapping_add(1));

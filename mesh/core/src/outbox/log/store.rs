@@ -26,7 +26,8 @@ pub(super) enum Request {
 /// The result of a [`Request`].
 #[derive(Debug)]
 pub(super) enum Reply {
-    Loaded(BTreeMap<String, String>, Usage),
+    /// With the last id of each writer in the [former store](super::former_stores), if the database names one.
+    Loaded(BTreeMap<String, String>, Usage, Vec<MessageId>),
     /// The rows in order, with the position in place of one that is malformed.
     Rows(Vec<Result<Row, i64>>),
     /// The class and the size of each message that the write has completed.

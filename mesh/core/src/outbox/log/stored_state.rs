@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::message::OutboxTag;
+use wattle_contracts::id::NodeId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_contracts::wire::reasons::Reason;
 
@@ -13,9 +12,7 @@ use super::jobs::{Job, Purpose};
 use super::store::{Changes, Reply, Request, Usage};
 use super::{
     CLOCK, Load, Log, LogContext, LogOutput, RESULT_DELAY, RETRY_DELAY, SMALL_PAGE, SUBSCRIPTIONS,
-    versions,
 };
-use crate::desired_state::DesiredState;
 use crate::outbox::{Action, Epoch, Outbox, OutboxTime};
 use crate::time::Time;
 
@@ -31,16 +28,13 @@ struct StoredClock {
     /// The first sequence of that node's [`Epoch`], which changes when it is restored.
     #[serde(default)]
     epoch: u64,
-    /// The stores that the log has been in, the latest first. A backup can be restored under another name.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    outboxes: Vec<OutboxTag>,
 }
 
 impl Outbox {
     pub(super) fn loaded(
         &mut self,
         log: &mut Log,
-        values: BTreeMap<String, String>,
+        values: &BTreeMap<String, String>,
         usage: Usage,
         cx: LogContext<'_>,
         out: &mut LogOutput,
@@ -51,8 +45,9 @@ impl Outbox {
             // Another node has written meanwhile, or the history is another one. Nothing that this log knows is valid.
             log.jobs.iter().for_each(|job| self.logs.orders.interrupted(job));
             self.unlink_all(log);
-            let Log { on_node, resets, changes, .. } =
+            let Log { outbox, on_node, resets, changes, .. } =
                 std::mem::replace(log, Log::new(log.id, log.name.clone(), log.epoch));
+            log.outbox = outbox;
             log.on_node = on_node;
             log.resets = resets + 1;
             let settle = |(group, sequence, how)| Action::Settle { group, sequence, how };
@@ -73,19 +68,14 @@ impl Outbox {
         }
 
         log.clocks = Some(vec![clock]);
-        let present = outbox_tag(cx.desired, &log.name.store).filter(|_| !log.is_on_node());
-        log.outboxes = present.into_iter().collect();
         let mut is_from_backup = false;
-        if let Some(clock) = stored::<StoredClock>(&values, CLOCK) {
-            log.outboxes.extend(clock.outboxes.iter().filter(|it| Some(**it) != present));
-            log.outboxes.truncate(OutboxTag::MAX_PER_LOG);
-
+        if let Some(clock) = stored::<StoredClock>(values, CLOCK) {
             let is_own = clock.node == cx.routes.router().me;
             is_from_backup = is_own && Epoch::of(clock.epoch) != log.epoch;
             let passed = if is_own { cx.time.0.saturating_sub(clock.node_time.0) } else { 0 };
             log.offset = clock.time.saturating_add(passed).wrapping_sub(cx.time.0).cast_signed();
         }
-        if let Some(history) = stored(&values, SUBSCRIPTIONS) {
+        if let Some(history) = stored(values, SUBSCRIPTIONS) {
             log.history = history;
             log.has_run_before = true;
         }
@@ -131,15 +121,10 @@ impl Log {
             return None;
         }
 
+        self.name_store();
         let time = self.clock(cx.time);
         let epoch = *self.epoch.sequences().start();
-        let clock = StoredClock {
-            time,
-            node: cx.routes.router().me,
-            node_time: cx.time,
-            epoch,
-            outboxes: self.outboxes.clone(),
-        };
+        let clock = StoredClock { time, node: cx.routes.router().me, node_time: cx.time, epoch };
         let clock = text(&clock);
         if let Some(clocks) = &mut self.clocks {
             clocks.push(Some(clock.clone()));
@@ -158,7 +143,7 @@ impl Log {
     ) -> Result<Option<Reply>, SqlError> {
         match (request, error.kind) {
             (Request::Load, SqlErrorKind::NoSuchTable) => {
-                return Ok(Some(Reply::Loaded(BTreeMap::new(), Usage::default())));
+                return Ok(Some(Reply::Loaded(BTreeMap::new(), Usage::default(), Vec::new())));
             }
             // The first message creates `wattle_outbox`.
             (Request::Scan(_), SqlErrorKind::NoSuchTable) if !self.has_tables => {
@@ -200,20 +185,13 @@ impl Log {
     }
 }
 
-/// The tag of this node's instance of `store`.
-fn outbox_tag(desired: &DesiredState, store: &ComponentId) -> Option<OutboxTag> {
-    let spec = versions(desired, &store.app).find_map(|app| app.providers.get(&store.name))?;
-    let site = match &spec.per {
-        Some(label) => desired.labels().get(label)?.as_str(),
-        None => "",
-    };
-    Some(OutboxTag::new(&store.to_string(), site))
-}
-
-fn stored<T: DeserializeOwned>(values: &BTreeMap<String, String>, name: &str) -> Option<T> {
+pub(super) fn stored<T: DeserializeOwned>(
+    values: &BTreeMap<String, String>,
+    name: &str,
+) -> Option<T> {
     serde_json::from_str(values.get(name)?).ok()
 }
 
-fn text(value: &impl Serialize) -> String {
+pub(super) fn text(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }

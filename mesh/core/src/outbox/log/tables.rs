@@ -5,7 +5,7 @@
 //! | `wattle_outbox` | the unhandled messages, as released. Publishers insert them |
 //! | `wattle_outbox_retained` | the others, under the same positions |
 //! | `wattle_outbox_progress` | one for each message and queue |
-//! | `wattle_outbox_state` | named values: the clock, the subscriptions and each subscriber's position |
+//! | `wattle_outbox_state` | named values: the clock, the store, the subscriptions and each subscriber's position |
 //!
 //! A node of 0.3 knows only the first. It delivers and deletes those rows as it always has.
 
@@ -14,11 +14,12 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use wattle_contracts::id::AppName;
-use wattle_contracts::message::{Address, Group, MessageId};
+use wattle_contracts::message::{Address, Group, MessageId, OutboxTag};
 use wattle_contracts::provider::SqlValue::{Blob, Integer, Null, Text};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 use wattle_contracts::trust::UnixMillis;
 
+use super::former_stores::last_ids_query;
 use super::store::{
     Changes, Class, ClassUsage, Part, Progress, Reply, Request, Row, RowKey, Scan, State, Usage,
     Writer,
@@ -141,9 +142,16 @@ pub fn read_outcome(
 }
 
 /// The statements of `request`. Unless the database `has_tables`, it has at most `wattle_outbox`.
-pub(super) fn statements(request: &Request, has_tables: bool) -> Statements {
+pub(super) fn statements(
+    request: &Request,
+    has_tables: bool,
+    outbox: Option<OutboxTag>,
+) -> Statements {
     let all = match request {
-        Request::Load => LOAD.map(|text| query(text.into(), Vec::new())).into(),
+        Request::Load => {
+            let fixed = LOAD.map(|text| query(text.into(), Vec::new()));
+            fixed.into_iter().chain([last_ids_query(outbox)]).collect()
+        }
         Request::Scan(scan) => vec![scan_query(scan, has_tables)],
         Request::Write(changes) => {
             create_log_tables().filter(|_| !has_tables).chain(write(changes)).collect()
@@ -168,13 +176,10 @@ pub(super) fn reply(
             let values = values.collect();
             let classes = results.next().into_iter().flatten().filter_map(|row| read_class(&row));
             let classes = classes.collect();
-            let lowest = results.flatten().filter_map(|row| match &*row {
-                [Text(writer), Integer(lowest @ 0..)] => {
-                    Some((message_id(app, writer, 0).publisher, lowest.unsigned_abs()))
-                }
-                _ => None,
-            });
-            Reply::Loaded(values, Usage { classes, lowest: lowest.collect() })
+            let lowest = results.next().into_iter().flatten().filter_map(|row| read_id(app, &row));
+            let lowest = lowest.map(|id| (id.publisher, id.sequence)).collect();
+            let last = results.flatten().filter_map(|row| read_id(app, &row));
+            Reply::Loaded(values, Usage { classes, lowest }, last.collect())
         }
         Request::Scan(_) => {
             let mut writers = BTreeMap::new();
@@ -399,6 +404,11 @@ fn read_row(
         completed: completed.unsigned_abs(),
         progress: read_progress(&progress)?,
     })
+}
+
+fn read_id(app: &AppName, row: &[SqlValue]) -> Option<MessageId> {
+    let [Text(writer), Integer(sequence @ 0..)] = row else { return None };
+    Some(message_id(app, writer, *sequence))
 }
 
 fn read_progress(text: &str) -> Option<BTreeMap<Group, Progress>> {

@@ -144,14 +144,6 @@ impl MessageGrants {
         self.stores.contains_key(&store)
     }
 
-    /// The tag under which an inbox has the ids of `outbox` that name no owner. The outboxes of one site share it, since a
-    /// backup from before its log's first write does not say which of them it is from.
-    pub(crate) fn inbox_tag(&self, outbox: OutboxTag) -> OutboxTag {
-        let mut versions = self.stores.get(&outbox.store).into_iter().flatten();
-        let spans_sites = versions.any(|hosts| hosts.per.as_deref() != Some(CellName::LABEL));
-        if spans_sites { outbox } else { OutboxTag { store: OwnerTag::default(), ..outbox } }
-    }
-
     /// Whether `peer` may serve the instance of an outbox. The ids of a store that is not declared are nobody's.
     pub(super) fn may_serve(
         &self,
@@ -388,24 +380,4 @@ fn tag_in(app: &App, store: &LocalName) -> OwnerTag {
 
 fn id_in(app: &App, name: &LocalName) -> ComponentId {
     ComponentId::new(app.name.clone(), name.clone())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_outboxes_of_one_site_share_their_ids() {
-        let mut grants = MessageGrants::default();
-        for (store, per) in [("shop", Some("cell")), ("depot", Some("region")), ("books", None)] {
-            let hosts = Hosts { on: LabelSelector::new(), per: per.map(Into::into), home: None };
-            grants.stores.insert(OwnerTag::of_name(store), vec![hosts]);
-        }
-        let tag = |store, site| grants.inbox_tag(OutboxTag::new(store, site));
-
-        assert_eq!(tag("shop", "south"), tag("removed", "south"));
-        for other in [tag("shop", "north"), tag("depot", "south"), tag("books", "south")] {
-            assert_ne!(tag("shop", "south"), other);
-        }
-    }
 }

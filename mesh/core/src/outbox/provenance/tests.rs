@@ -253,7 +253,7 @@ fn an_id_without_an_owner_counts_within_an_outbox_that_its_sender_may_serve() {
         let id = message_id(&"chain".parse().unwrap(), "import", 1);
         let stamp = Stamp { id, floor: 1, deadline: None, is_again: false };
         let mut envelope = Envelope::default();
-        envelope.log.get_or_insert_default().outboxes.extend(named.map(shop));
+        envelope.log.get_or_insert_default().outbox = named.map(shop);
 
         let subject = format!("sales.{}", SITES[sender]);
         let body = envelope.wrap(stamp.wrap(b"tea"));
@@ -273,7 +273,7 @@ fn an_id_without_an_owner_counts_within_an_outbox_that_its_sender_may_serve() {
     assert_eq!(scope(&renamed, 1, Some(2)), None);
 
     // A central sender, and a receiver that has not heard of the hardening, still find the confined entries.
-    assert_eq!(scope(&hardened(), 0, Some(1)), within(1, false));
+    assert_eq!(scope(&hardened(), 0, Some(1)), within(1, true));
     assert_eq!(scope(&plain(), 1, Some(1)), within(1, false));
 }
 

@@ -196,11 +196,7 @@ fn a_node_keeps_the_ids_without_an_owner_apart_by_their_outbox() {
 
     let are_handled = [None, Some("north"), Some("south"), Some("south")].map(|site| {
         let outbox = site.map(|site| OutboxTag::new("chain/shop", site));
-        let log = FromLog {
-            is_first: true,
-            outboxes: outbox.into_iter().collect(),
-            ..FromLog::default()
-        };
+        let log = FromLog { is_first: true, outbox, ..FromLog::default() };
         let body = Envelope { log: Some(log), ..Envelope::default() }.wrap(stamp.wrap(b"tea"));
         let delivery = Delivery { messages: vec![(1, body)], ..delivery([]) };
 

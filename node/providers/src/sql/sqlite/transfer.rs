@@ -9,6 +9,7 @@ use std::path::Path;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Row, Statement};
+use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_node_storage::state::StoreWrite;
 
@@ -25,6 +26,15 @@ pub(super) fn import(
     provider: &str,
 ) -> Result<(), SqlError> {
     overwrite(connection, &open_source(from, provider)?)
+}
+
+/// See [`crate::sql::mark_source`].
+pub(in crate::sql) fn mark_source(
+    file: &Path,
+    source: OutboxTag,
+    provider: &str,
+) -> Result<(), SqlError> {
+    own_tables::mark_outbox(&open_source(file, provider)?, source).map_err(explain)
 }
 
 /// Opens a file that is to enter a database of `provider`.

@@ -9,7 +9,6 @@ mod database;
 mod each_side;
 mod journal;
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
 use std::sync::Arc;
@@ -191,8 +190,8 @@ pub(super) async fn import(
             if !replace {
                 load::ensure_empty(store, &contents).await?;
             }
-            database::import(node, store, &**all, backup, replace).await?;
-            Ok(parts.len() as u64)
+            database::import(node, store, &**all, backup, parts.source, replace).await?;
+            Ok(parts.names.len() as u64)
         }
         (Some(Method::EachSide(replica)), _) => {
             each_side::import(node, store, &replica, backup, replace).await
@@ -207,7 +206,7 @@ pub(super) async fn import(
 async fn import_with_journal(
     node: &DataAccess,
     store: &ServedStore,
-    parts: &BTreeSet<String>,
+    parts: &load::Parts,
     backup: Section,
     replace: bool,
 ) -> Result<u64> {

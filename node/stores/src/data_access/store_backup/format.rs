@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::message::OutboxTag;
+use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_node_api::{Base64Bytes, DataLine};
 
@@ -43,9 +45,20 @@ pub(crate) struct Head {
     pub(crate) taken_at: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<DataOrigin>,
+    /// The store with its site. Wattle 0.3 neither writes nor reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) instance: Option<StoreInstance>,
 }
 
 impl Head {
+    /// The store of the backup, unless that is `target`. A backup of 0.3 counts as one of the same site.
+    pub(super) fn other_source(&self, target: &StoreInstance) -> Option<OutboxTag> {
+        let site = &self.instance.as_ref().unwrap_or(target).site;
+        let is_other = self.store != target.store || *site != target.site;
+        let site = site.as_ref().map_or("", |site| site.value.as_str());
+        is_other.then(|| OutboxTag::new(&self.store.to_string(), site))
+    }
+
     fn check_version(&self) -> Result<()> {
         ensure!(
             self.version == VERSION,

@@ -7,18 +7,26 @@ use std::io;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, future};
 use tokio::task::spawn_blocking;
+use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{
     BlobOperation, BlobRequest, KeyValueOperation as Op, KeyValueRequest, SqlErrorKind, SqlReply,
     SqlRequest, SqlStatement, SqlValue, StoredValue,
 };
 use wattle_node_providers::pauses::check_bucket;
-use wattle_node_providers::sql::{APP_TABLES, Databases};
+use wattle_node_providers::sql::{APP_TABLES, Databases, mark_source};
 use wattle_node_storage::state::IMPORT_JOURNAL;
 
 use super::format::{Record, Section};
 use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
 use crate::data_access::BackgroundDrop;
 use crate::keys::KeyWriter;
+
+/// The databases or containers of a checked backup.
+pub(super) struct Parts {
+    pub(super) names: BTreeSet<String>,
+    /// The store that they are from, if it is another one.
+    pub(super) source: Option<OutboxTag>,
+}
 
 /// Restores `backup`, and returns the number of keys, databases or objects that it has written.
 pub(super) async fn load(
@@ -60,12 +68,12 @@ pub(super) async fn load_into(
     })
 }
 
-/// Checks that `backup` fits the store, and advances it to its records. Returns the names of its databases or containers.
+/// Checks that `backup` fits the store, and advances it to its records.
 pub(super) async fn check_backup(
     store: &ServedStore,
     contents: &Contents,
     backup: &mut Section,
-) -> Result<BTreeSet<String>> {
+) -> Result<Parts> {
     let head = backup.head()?;
     ensure!(
         head.contract == store.contract,
@@ -75,19 +83,23 @@ pub(super) async fn check_backup(
         store.id,
         store.contract
     );
-    check(backup.clone(), contents).await.context("the backup is invalid, so nothing was changed")
+
+    let parts = check(backup.clone(), contents)
+        .await
+        .context("the backup is invalid, so nothing was changed")?;
+    Ok(Parts { source: store.instance.as_ref().and_then(|it| head.other_source(it)), ..parts })
 }
 
 /// Replaces the data with the checked `records`, entry by entry, and returns their number.
 pub(super) async fn overwrite(
     store: &ServedStore,
     contents: &Contents,
-    parts: &BTreeSet<String>,
+    parts: &Parts,
     known: Option<&BTreeSet<String>>,
     uploads: &Uploads,
     records: Section,
 ) -> Result<u64> {
-    clear(store, contents, parts, known, uploads).await?;
+    clear(store, contents, &parts.names, known, uploads).await?;
     let at_once = match contents {
         Contents::Keys => return write_keys(store, records).await,
         // A database is copied as a whole first.
@@ -101,7 +113,7 @@ pub(super) async fn overwrite(
         let mut writes = Vec::new();
         for found in batch {
             let (record, bytes) = found?;
-            writes.push(write(store, contents, uploads, record, bytes));
+            writes.push(write(store, contents, uploads, record, bytes, parts.source));
         }
         // A write that was dropped after the failure of another could still arrive, in the middle of a rollback.
         for is_entry in future::join_all(writes).await {
@@ -175,8 +187,8 @@ pub(super) async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool
     Ok(false)
 }
 
-/// Checks all records against the contract's limits, and returns the names of the databases or containers.
-pub(super) async fn check(backup: Section, contents: &Contents) -> Result<BTreeSet<String>> {
+/// Checks all records against the contract's limits.
+pub(super) async fn check(backup: Section, contents: &Contents) -> Result<Parts> {
     let (mut records, mut parts) = (backup.records(), BTreeSet::new());
     while let Some(found) = records.try_next().await? {
         match (found, contents) {
@@ -202,7 +214,7 @@ pub(super) async fn check(backup: Section, contents: &Contents) -> Result<BTreeS
             _ => bail!("a record does not belong to this kind of store"),
         }
     }
-    Ok(parts)
+    Ok(Parts { names: parts, source: None })
 }
 
 /// Deletes all data that the backup does not replace as a whole, and creates its containers.
@@ -218,7 +230,7 @@ async fn clear(
         Contents::Databases(all) => {
             for name in names_of(&**all)? {
                 if !parts.contains(&name) && known.is_none_or(|known| known.contains(&name)) {
-                    import(store, &**all, uploads, &name, None).await?;
+                    import(store, &**all, uploads, &name, None, None).await?;
                 }
             }
         }
@@ -258,10 +270,11 @@ async fn write(
     uploads: &Uploads,
     record: Record,
     bytes: Section,
+    source: Option<OutboxTag>,
 ) -> Result<bool> {
     match (record, contents) {
         (Record::Database(name), Contents::Databases(all)) => {
-            import(store, &**all, uploads, &name, Some(bytes)).await?
+            import(store, &**all, uploads, &name, Some(bytes), source).await?
         }
         (Record::Object { container, name }, Contents::Containers(all)) => {
             all.write(&container, &name, bytes.data()).await?
@@ -271,13 +284,14 @@ async fn write(
     Ok(true)
 }
 
-/// Replaces the database `name` with the file in `bytes`, or with an empty one.
+/// Replaces the database `name` with the file in `bytes`, or with an empty one. See [`Parts::source`].
 pub(super) async fn import(
     store: &ServedStore,
     all: &dyn Databases,
     uploads: &Uploads,
     name: &str,
     bytes: Option<Section>,
+    source: Option<OutboxTag>,
 ) -> Result<()> {
     let folder = BackgroundDrop::from(uploads.scratch()?);
     let path = folder.path().join("database");
@@ -285,7 +299,14 @@ pub(super) async fn import(
     if let Some(mut bytes) = bytes {
         spawn_blocking(move || io::copy(&mut bytes, &mut file)).await??;
     }
-    all.import(name, path, &store.id)
-        .await
-        .with_context(|| format!("can't restore the database `{name}`"))
+
+    let failed = || format!("can't restore the database `{name}`");
+    if let Some(source) = source {
+        let path = path.clone();
+        let provider = store.id.clone();
+        spawn_blocking(move || mark_source(&path, source, &provider))
+            .await?
+            .with_context(failed)?;
+    }
+    all.import(name, path, &store.id).await.with_context(failed)
 }

@@ -354,9 +354,10 @@ impl Restorable {
     fn backup(&self) -> Data {
         let store = Arc::clone(&self.store);
         let uploads = Arc::clone(&self.node.uploads);
+        let head = snapshot::head(&self.instance, &store.contract);
         let lines = lines_of(move |out| async move {
             let mut out = Writer::new(out);
-            out.head(&snapshot::head(&store.id, &store.contract)).await?;
+            out.head(&head).await?;
             dump::dump(&store, &uploads, out).await.map(|_| None)
         });
         super::bytes_of(lines)

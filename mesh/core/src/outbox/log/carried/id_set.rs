@@ -51,6 +51,11 @@ impl IdSet {
             .flat_map(|(publisher, run)| run.map(move |sequence| MessageId { publisher, sequence }))
     }
 
+    /// The first id of each run.
+    pub(super) fn run_starts(&self) -> impl Iterator<Item = MessageId> {
+        self.runs().map(|(publisher, run)| MessageId { publisher, sequence: *run.start() })
+    }
+
     /// At most `max_runs` runs of the ids from `first` on, and the id that follows them.
     pub(super) fn part(
         &self,

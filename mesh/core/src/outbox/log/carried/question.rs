@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::CellName;
-use wattle_contracts::message::{FromLog, Group, MessageId, MessageIds, OutboxTag};
+use wattle_contracts::message::{FromLog, Group, InheritedIds, MessageId, MessageIds, OutboxTag};
 use wattle_contracts::wire;
 
 use super::IdSet;
@@ -30,8 +30,10 @@ pub(super) struct CarriedQuestion {
     pub(super) round: u64,
     /// The queue whose subscriber is asked.
     pub(super) via: Group,
-    /// See [`FromLog::outboxes`].
-    pub(super) outboxes: Vec<OutboxTag>,
+    /// See [`FromLog::outbox`].
+    pub(super) outbox: Option<OutboxTag>,
+    /// See [`FromLog::inherited`].
+    pub(super) inherited: InheritedIds,
     /// The inbox that the log knows of.
     pub(super) inbox: Option<String>,
     /// The marks of the messages that the log has deleted, and the other groups under which they count.
@@ -147,7 +149,8 @@ impl Inquiry {
 
         let (topic, after) = self.rest.page();
         let log = FromLog {
-            outboxes: self.rest.outboxes.clone(),
+            outbox: self.rest.outbox,
+            inherited: self.rest.inherited.about(after.iter()),
             inbox: self.rest.inbox.clone(),
             after,
             question: Some(self.rest.queue.clone()),
@@ -307,7 +310,8 @@ mod tests {
             queue: books(),
             round: 7,
             via,
-            outboxes: Vec::new(),
+            outbox: None,
+            inherited: InheritedIds::default(),
             inbox: Some("chain/books".into()),
             marks: [id(1)].into_iter().collect(),
             formerly: Vec::new(),

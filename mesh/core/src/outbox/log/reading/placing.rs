@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, ComponentId, Subject};
-use wattle_contracts::message::{Formers, Group, MessageId, Stamp};
+use wattle_contracts::message::{Formers, Group, IdOwner, MessageId, Stamp};
 
 use super::ALL;
 use super::routing::{Checked, formerly};
@@ -152,7 +152,10 @@ impl Outbox {
             let mut formers = Formers::default();
             if cx.routes.all_read_envelopes() {
                 formers.groups = link.formerly().to_vec();
-                formers.outboxes = log.outboxes.iter().skip(1).copied().collect();
+                formers.inherited = log.inherited.about([row.key.id()]);
+                let lacks_owner = IdOwner::of(row.key.id().publisher).is_none();
+                formers.outbox =
+                    log.outbox.filter(|_| lacks_owner && cx.desired.hardening().is_some());
             }
             let body = Stamp::wrap_formers(&formers, link.stamp().wrap(&row.body));
             self.copy((row.key.id(), kind.is_partial), (body, checked), taken, groups, out)

@@ -4,7 +4,9 @@
 //! otherwise be sent by two stores, or by none.
 
 use rusqlite::{Connection, OptionalExtension as _, Result};
+use wattle_contracts::message::OutboxTag;
 use wattle_contracts::record::Migration;
+use wattle_mesh_core::outbox::mark_restored_outbox;
 
 use super::bind_row;
 use crate::sql::migrator::{CREATE_TABLE, INSERT};
@@ -52,6 +54,14 @@ pub fn drop_outbox(file: &Connection) -> Result<u64> {
         file.execute_batch(&format!("DROP TABLE {}", quoted(&name)))?;
     }
     Ok(undelivered)
+}
+
+/// Records that the outbox in `file`, if it has one, is from the store `source`.
+pub(super) fn mark_outbox(file: &Connection, source: OutboxTag) -> Result<()> {
+    if outbox_of(file)?.is_empty() {
+        return Ok(());
+    }
+    mark_restored_outbox(source).iter().try_for_each(|it| file.execute_batch(&it.text))
 }
 
 /// Gives `file` the outbox of `database` in place of its own.

@@ -6,6 +6,7 @@ use std::io::Read as _;
 use anyhow::{Result, ensure};
 use futures::FutureExt as _;
 use tokio::task::spawn_blocking;
+use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};
 use wattle_node_providers::sql::Databases;
 
@@ -24,6 +25,7 @@ pub(super) async fn import(
     store: &ServedStore,
     all: &dyn Databases,
     records: Section,
+    source: Option<OutboxTag>,
     replace: bool,
 ) -> Result<()> {
     let mut files = spawn_blocking(move || files_with_schema(records)).await??;
@@ -42,7 +44,7 @@ pub(super) async fn import(
 
     let work = async {
         let Some(name) = changed.first() else { return Ok(()) };
-        load::import(store, all, &node.uploads, name, files.remove(name)).await
+        load::import(store, all, &node.uploads, name, files.remove(name), source).await
     };
     let work = work.boxed();
     let outcome = if replace { node.undoably(&store.id, None, work).await } else { work.await };

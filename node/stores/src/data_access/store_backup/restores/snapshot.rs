@@ -9,9 +9,9 @@ use anyhow::Result;
 use futures::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
-use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::id::Digest;
 use wattle_contracts::provider::SqlRequest;
-use wattle_contracts::record::Migration;
+use wattle_contracts::record::{Migration, StoreInstance};
 use wattle_node_local::timestamp;
 use wattle_node_providers::sql::exported::Differences;
 use wattle_node_providers::sql::{Databases, exported};
@@ -125,7 +125,7 @@ impl Snapshot {
                     && Migration::place(path).is_some_and(|(database, _)| database == name)
             })
         });
-        let head = head(&change.instance.store, SQL_CONTRACT);
+        let head = head(&change.instance, SQL_CONTRACT);
         bytes_of(lines_of(move |out| async move {
             let _folder = folder;
             let mut out = Writer::new(out);
@@ -170,13 +170,14 @@ impl Snapshot {
 }
 
 /// The first line of a point's backup.
-pub(super) fn head(store: &ComponentId, contract: &str) -> Head {
+pub(super) fn head(instance: &StoreInstance, contract: &str) -> Head {
     Head {
         version: VERSION,
         contract: contract.into(),
-        store: store.clone(),
+        store: instance.store.clone(),
         taken_at: timestamp::rfc3339(timestamp::now().0),
         origin: None,
+        instance: Some(instance.clone()),
     }
 }
 
