@@ -4,6 +4,7 @@
 //! ([`HomeClaims`](wattle_contracts::record::HomeClaims)). The [`HomeDirectory`] reads all claims, and the
 //! [`HomeElection`] of each node decides what that node claims. See `docs/internals/decisions/0044`.
 
+mod data_report;
 mod directory;
 mod election;
 mod introduction;
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 use wattle_contracts::id::{LabelSelector, NodeId};
 use wattle_contracts::record::StoreInstance;
 
+pub use self::data_report::DataReport;
 pub use self::directory::{HomeDirectory, HomeDirectoryBuilder};
 pub use self::election::{ElectionInputs, ElectionOutput, HomeElection, LocalStores};
 pub use self::introduction::{Introduction, ROUND_TIMEOUT};

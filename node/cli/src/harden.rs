@@ -278,7 +278,9 @@ fn confirmation(member: &MemberInfo) -> Option<MemberBinding> {
 }
 
 /// The members by their bound labels. One that is moving may still have the data of the site that it leaves.
-fn bound_labels<'a>(members: impl Iterator<Item = &'a MemberInfo>) -> Vec<(Labels, BTreeSet<NodeId>)> {
+fn bound_labels<'a>(
+    members: impl Iterator<Item = &'a MemberInfo>,
+) -> Vec<(Labels, BTreeSet<NodeId>)> {
     let mut bound = BTreeMap::<_, BTreeSet<_>>::new();
     for MemberInfo { labels, binding, .. } in members.filter(|it| !it.labels.is_empty()) {
         bound.entry(labels.clone()).or_default().insert(binding.member);

@@ -45,7 +45,7 @@ pub use self::check::check_stores;
 pub use self::election::elect_homes;
 pub use self::group_lookup::FoundReplicas;
 pub use self::holds::end_holds;
-pub use self::home_lookup::{UnverifiedReport, find_switched};
+pub use self::home_lookup::find_switched;
 pub use self::missing_files::watch_files;
 pub use self::move_recovery::recover_moves;
 pub use self::rebuild::rebuild_sites;

@@ -1,9 +1,12 @@
-//! Honest homes that look like a thief's claim, because their labels no longer select them.
+//! Claims to a store by nodes whose labels give them no say in it: those of former homes, and those of a thief.
 
-use wattle_contracts::record::AppVersion;
+use wattle_contracts::record::{AppVersion, HomeClaims, HomeRole, StoreInstance};
 use wattle_tests::command::Answer;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode};
+
+use super::Chain;
+use super::reports::push;
 
 async fn join(mesh: &TestMesh, name: &str, labels: &str) -> TestNode {
     let invite = mesh.invite(["--labels", labels]).await;
@@ -58,17 +61,19 @@ async fn a_removed_store_that_only_its_home_remembers_does_not_start_empty() {
         mesh.write("app.toml", format!("app = 'chain'\n[provider.{store}]\n{settings}"));
     };
     office.sees(&[&south], PATIENCE).await;
-    declare("notes", "south");
-    as_admin(&mesh, &office, "apply app.toml").await.ok();
-    as_admin(&mesh, &office, "kv put chain/notes tea 250").await.ok();
+    for store in ["notes", "drafts"] {
+        declare(store, "south");
+        as_admin(&mesh, &office, "apply app.toml").await.ok();
+        as_admin(&mesh, &office, &format!("kv put chain/{store} tea 250")).await.ok();
+    }
 
-    // Neither a kept version nor the office knows the store, as after a replacement of that machine.
+    // Neither a kept version nor the office knows the stores, as after a replacement of that machine.
     for number in 0..=AppVersion::EARLIER {
         declare(&format!("other-{number}"), "hq");
         as_admin(&mesh, &office, "apply app.toml --wait 0").await.ok();
     }
     office.kill();
-    std::fs::remove_file(office.data().join(&mesh, "homes")).unwrap();
+    std::fs::remove_file(office.data().join("homes")).unwrap();
     office.restart().await;
     office.sees(&[&south], PATIENCE).await;
 
@@ -79,4 +84,40 @@ async fn a_removed_store_that_only_its_home_remembers_does_not_start_empty() {
     declare("notes", "south");
     as_admin(&mesh, &office, "apply app.toml").await.ok();
     assert_eq!(as_admin(&mesh, &office, "kv get chain/notes tea").await.ok().trim(), "250");
+
+    declare("drafts", "hq");
+    as_admin(&mesh, &office, "apply app.toml --new-stores").await.refused();
+    as_admin(&mesh, &office, "store rm chain/drafts --yes").await.ok();
+    as_admin(&mesh, &office, "apply app.toml").await.ok();
+    as_admin(&mesh, &office, "kv get chain/drafts tea").await.refused();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_false_claim_to_a_removed_store_names_its_sender_and_costs_no_data() {
+    let chain = Chain::start().await;
+    let Chain { mesh, office, liar, .. } = &chain;
+    let store = "[provider.notes]\ncontract = 'wasi:keyvalue'\non = { cell = 'hq' }";
+    mesh.write("app.toml", format!("app = 'chain'\n{store}"));
+    mesh.write("other.toml", format!("app = 'chain'\n{}", store.replace("notes", "other")));
+    for line in ["apply app.toml", "kv put chain/notes tea 250", "apply other.toml"] {
+        as_admin(mesh, office, line).await.ok();
+    }
+
+    let instance = StoreInstance { store: "chain/notes".parse().unwrap(), site: None };
+    let role = HomeRole::Gave { to: office.id().parse().unwrap(), attempt: None };
+    let claims = HomeClaims { roles: [(instance, role)].into(), ..HomeClaims::default() };
+    let (key, body) = claims.to_record(liar.mesh.node_id());
+    push(&chain, key.clone(), body);
+    eventually("the office has the claim", PATIENCE, async || {
+        let history = office.api(&format!("/v1/history/{key}")).await;
+        holds(history["current"]["writer"] == liar.id(), history)
+    })
+    .await;
+
+    let why = as_admin(mesh, office, "apply app.toml").await.refused();
+    assert!(why.contains(&format!("wattle access revoke {}", liar.id())), "{why}");
+
+    mesh.run(office, &format!("access revoke {} --yes --key admin.key", liar.id())).await.ok();
+    as_admin(mesh, office, "apply app.toml").await.ok();
+    assert_eq!(as_admin(mesh, office, "kv get chain/notes tea").await.ok().trim(), "250");
 }

@@ -44,7 +44,7 @@ async fn current(node: &TestNode, key: &RecordKey) -> Value {
 }
 
 /// Signs a record that is newer than any honest one, and sends it to the office.
-fn push(chain: &Chain, key: RecordKey, body: RecordBody) -> Record {
+pub(super) fn push(chain: &Chain, key: RecordKey, body: RecordBody) -> Record {
     let at = Hlc { millis: WallClock::default().now().0 + 50_000, counter: 0 };
     let record = Record::sign(&chain.liar.key, key, at, body).unwrap();
     let message = RecordMessage::Push { current: vec![record.clone()], lost: Vec::new() };

@@ -15,7 +15,7 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::trust::NodeCertificate;
 
-use super::{ElectedStore, HomeState, HomeWait};
+use super::{DataReport, ElectedStore, HomeState, HomeWait};
 use crate::rights::BoundLabels;
 use crate::roster::rebuild;
 
@@ -247,19 +247,38 @@ impl HomeDirectory {
         &self,
         store: &ComponentId,
     ) -> impl Iterator<Item = (&StoreInstance, NodeId)> {
+        self.reports(store).map(|(instance, report)| (instance, report.holder))
+    }
+
+    /// Like [`Self::possible_holders`], each with the node that says so.
+    pub fn reports(
+        &self,
+        store: &ComponentId,
+    ) -> impl Iterator<Item = (&StoreInstance, DataReport)> {
         let members = self.nodes.iter().filter(|(node, _)| !self.revoked.contains(node));
-        let roles = members.flat_map(|(_, (version, claims))| {
-            claims.roles.iter().map(move |(instance, role)| (instance, *role, *version))
+        let roles = members.flat_map(|(node, (version, claims))| {
+            claims.roles.iter().map(move |(instance, role)| (*node, instance, *role, *version))
         });
-        let named = roles.filter_map(|(instance, role, version)| {
+        let named = roles.filter_map(|(reporter, instance, role, version)| {
             let (HomeRole::Gave { to: home, .. } | HomeRole::Follower(home)) = role else {
                 return None;
             };
             // That node's later claims count instead: it may have deleted the store while a follower was away.
             let is_outdated = self.version(home) > Some(version) || self.is_gone(home);
-            (!is_outdated).then(|| (instance, self.present(home)))
+            (!is_outdated).then(|| (instance, DataReport { reporter, holder: self.present(home) }))
         });
-        self.holders().chain(named).filter(move |(instance, _)| instance.store == *store)
+
+        let own = self.holders().map(|(instance, home)| (instance, DataReport::own(home)));
+        own.chain(named).filter(move |(instance, _)| instance.store == *store)
+    }
+
+    /// The nodes, also revoked ones, whose claims name a home of `instance`.
+    pub fn witnesses(&self, instance: &StoreInstance) -> impl Iterator<Item = NodeId> {
+        let names_home = move |node: &Claimant<'_>| {
+            let role = node.role(instance);
+            matches!(role, Some(HomeRole::Home | HomeRole::Gave { .. } | HomeRole::Follower(_)))
+        };
+        self.claimants().filter(names_home).map(|node| node.id)
     }
 
     /// The state of one instance, whose provider has these labels in `on`. For all sites, use [`Self::states`].

@@ -8,9 +8,9 @@ use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
-use wattle_node_stores::admin::UnverifiedReport;
 
 use super::Deployer;
+use super::groups::GroupPlan;
 use super::stores::StoreChangeError;
 
 /// The source of a store's home.
@@ -27,6 +27,7 @@ impl Deployer {
         &self,
         (desired, store): (&DesiredState, &ComponentId),
         (declared, wanted): (Option<&ProviderSpec>, &ManifestProvider),
+        group: &GroupPlan,
         request: &ApplyRequest,
         notes: &mut Notes,
     ) -> Result<HomeSource, StoreChangeError> {
@@ -42,7 +43,9 @@ impl Deployer {
         if declared.map_or(same.is_empty(), |spec| spec.per != wanted.per) {
             let stranded = match other.first() {
                 Some((_, node)) => Some(*node),
-                None if wanted.per.is_some() && !was_elected => self.data_of(store, declared).await,
+                None if wanted.per.is_some() && !was_elected => {
+                    self.data_of(store, declared).await?
+                }
                 None => None,
             };
             if let Some(node) = stranded {
@@ -63,21 +66,26 @@ impl Deployer {
         if declared.is_some() && !was_elected {
             return Ok(HomeSource::Record(None));
         }
-        if declared.is_none()
-            && !was_elected
-            && let Some((_, home)) = same.first()
-            && same.iter().all(|(_, home)| self.would_ignore(*home, wanted))
+
+        // Any node may claim an undeclared store, so only the claims that will count show that it was elected.
+        let instance = StoreInstance { store: store.clone(), site: None };
+        let is_witnessed = was_elected
+            || desired.homes().witnesses(&instance).any(|node| !self.would_ignore(node, wanted));
+        if !is_witnessed
+            && !matches!(group, GroupPlan::Continue(Some(_)))
+            && let Some((_, report)) =
+                desired.homes().reports(store).find(|(one, _)| **one == instance)
         {
-            self.check_unverified(store, UnverifiedReport::own(*home), request)?;
+            return Err(self.unverified(store, report));
         }
 
         // Its nodes may have elected a home of which this node knows nothing yet, so the record never names one.
-        let instance = StoreInstance { store: store.clone(), site: None };
         Ok(match desired.homes().state(&instance, &wanted.on) {
             HomeState::Waiting(HomeWait::Revoked(home)) => HomeSource::Record(Some(home)),
             HomeState::Waiting(wait) if wait.is_open() && !was_elected && other.is_empty() => {
                 HomeSource::Record(None)
             }
+            _ if !is_witnessed && other.is_empty() => HomeSource::Record(None),
             state => {
                 // The command waits for an election, and reports it only if it does not end.
                 let view = self.state.view().unwrap_or_default();
@@ -89,10 +97,10 @@ impl Deployer {
         })
     }
 
-    /// Whether a hardened mesh would ignore the claim of `home` to a shared store that is `wanted` like this.
-    fn would_ignore(&self, home: NodeId, wanted: &ManifestProvider) -> bool {
+    /// Whether a hardened mesh would ignore the claims of `node` about a shared store that is `wanted` like this.
+    fn would_ignore(&self, node: NodeId, wanted: &ManifestProvider) -> bool {
         self.state.mesh().map(|mesh| mesh.rights()).is_some_and(|rights| {
-            rights.is_confined(home) && !rights.bound_labels(home).may_match(&wanted.on)
+            rights.is_confined(node) && !rights.bound_labels(node).may_match(&wanted.on)
         })
     }
 
@@ -101,20 +109,24 @@ impl Deployer {
         &self,
         store: &ComponentId,
         declared: Option<&ProviderSpec>,
-    ) -> Option<NodeId> {
-        let mesh = self.state.mesh()?;
-        mesh.records().get(&RecordKey::App(store.app.clone()))?;
+    ) -> Result<Option<NodeId>, StoreChangeError> {
+        let app = RecordKey::App(store.app.clone());
+        let Some(mesh) = self.state.mesh().filter(|mesh| mesh.records().get(&app).is_some()) else {
+            return Ok(None);
+        };
+
         let home = match declared {
-            Some(spec) => spec.node?,
+            Some(spec) => spec.node,
             // The last home is then one site's, and its claim tells whether it has data.
-            None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => {
-                return None;
-            }
+            None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => None,
             None => {
-                self.stores.find_home(store, None).await.unwrap_or_else(|it| Some(it.holder))?
+                let found = self.stores.find_home(store, None).await;
+                found.map_err(|report| self.unverified(store, report))?
             }
         };
-        let home = mesh.present(home);
-        (!self.state.is_gone(home) && self.stores.may_have_data(home, store).await).then_some(home)
+        let Some(home) = home.map(|home| mesh.present(home)) else { return Ok(None) };
+
+        let has_data = !self.state.is_gone(home) && self.stores.may_have_data(home, store).await;
+        Ok(has_data.then_some(home))
     }
 }

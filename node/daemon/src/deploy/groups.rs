@@ -5,11 +5,12 @@ use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::ReplicationMode::{EachSide, Majority};
 use wattle_contracts::record::{ProviderSpec, StoreDeletion, StoreInstance};
 use wattle_mesh_core::health::list;
+use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
-use wattle_node_stores::admin::{FoundReplicas, UnverifiedReport};
+use wattle_node_stores::admin::FoundReplicas;
 
 use super::Deployer;
 use super::stores::StoreChangeError;
@@ -61,13 +62,13 @@ impl Deployer {
         }
 
         let selectors = selectors(declared, wanted, request);
-        let found = self.stores.find_replicas(store, per, &selectors).await;
+        let found = self.stores.find_replicas(store, per, &selectors, &wanted.on).await;
         if let Some(node) = found.unverified.first()
             && declared.is_none()
             && per.is_none()
             && found.holders.is_empty()
         {
-            self.check_unverified(store, UnverifiedReport::own(*node), request)?;
+            return Err(self.unverified(store, DataReport::own(*node)));
         }
 
         let is_pinned = declared.is_some() && !is_declared;

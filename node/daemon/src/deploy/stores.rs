@@ -9,11 +9,12 @@ use wattle_contracts::record::ReplicationMode::EachSide;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreDeletion};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
-use wattle_node_stores::admin::{UnverifiedReport, find_switched};
+use wattle_node_stores::admin::find_switched;
 use wattle_node_stores::asides::Purpose;
 
 use super::elected_stores::HomeSource;
@@ -49,11 +50,12 @@ pub(crate) enum StoreChangeError {
     HomeRevoked { store: ComponentId, home: String, command: String },
     /// In a hardened mesh, only a node without a say in a removed store knows of its data.
     #[error(
-        "node {reporter} reports data of store `{store}` on node {holder}, but lacks the labels of its `on`, so nothing \
-         was changed. To use the data, start the node that has it, and let `on` select it. If the report is false, \
-         revoke its sender (see: wattle help stolen-key). To ignore it: {command} --new-stores"
+        "node {name} reports data of store `{store}` on node {holder}, but its labels give it no say in that store, so \
+         nothing was changed. To use the data, start the node that has it, and declare the store as it was, with an `on` \
+         that selects that node. To delete the data: wattle store rm {store}. If that node is gone for good, revoke it. If \
+         the report is false (see: wattle help stolen-key): wattle access revoke {reporter}"
     )]
-    UnverifiedData { store: ComponentId, reporter: String, holder: String, command: String },
+    UnverifiedData { store: ComponentId, reporter: NodeId, name: Box<str>, holder: Box<str> },
     /// A second home would split a store whose first home may come back.
     #[error(
         "--new-stores does not replace store `{store}`: its home is unreachable and may come back \
@@ -204,14 +206,15 @@ impl Deployer {
             if merges && declared.is_none() && wanted.per.is_some() {
                 continue;
             }
-            let source = self.home_source((&desired, &store), (declared, wanted), request, notes);
+            let source =
+                self.home_source((&desired, &store), (declared, wanted), &group, request, notes);
             let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
                 Some(spec) => spec.node.filter(|_| spec.per.is_none()),
                 None => match self.stores.find_home_on(&store, &wanted.on).await {
                     Ok(last) => last,
                     Err(_) if matches!(group, GroupPlan::Continue(Some(_))) => None,
-                    Err(report) => self.check_unverified(&store, report, request).map(|()| None)?,
+                    Err(report) => return Err(self.unverified(&store, report).into()),
                 },
             };
             let last = last.or(elected);
@@ -296,24 +299,15 @@ impl Deployer {
         Ok(plan)
     }
 
-    /// Leaves it to the operator whether `report` is true: believing it could hand `store` to a thief, and ignoring it
-    /// could start the store empty.
-    pub(super) fn check_unverified(
-        &self,
-        store: &ComponentId,
-        report: UnverifiedReport,
-        request: &ApplyRequest,
-    ) -> Result<(), StoreChangeError> {
-        if request.new_stores {
-            return Ok(());
-        }
-
-        Err(StoreChangeError::UnverifiedData {
+    /// The refusal of a `report` that only the operator can judge. Believing it could hand `store` to a thief, and
+    /// ignoring it could start the store empty.
+    pub(super) fn unverified(&self, store: &ComponentId, report: DataReport) -> StoreChangeError {
+        StoreChangeError::UnverifiedData {
             store: store.clone(),
-            reporter: self.name_of(report.reporter),
-            holder: self.name_of(report.holder),
-            command: request.command(),
-        })
+            reporter: report.reporter,
+            name: self.name_of(report.reporter).into(),
+            holder: self.name_of(report.holder).into(),
+        }
     }
 
     /// Whether the last `home` of a deleted store lacks the labels of a new group, whose other nodes would refuse it.

@@ -37,14 +37,17 @@ impl StoreAdmin {
         groups.cloned().collect()
     }
 
-    /// Asks the nodes that announce `store`, have recorded a lineage of it, or match one of `selectors`.
+    /// Asks the nodes that announce `store`, have recorded a lineage of it, or match one of `selectors`. The store is about
+    /// to be declared with `on`.
     pub async fn find_replicas(
         &self,
         store: &ComponentId,
         per: Option<&str>,
         selectors: &[LabelSelector],
+        on: &LabelSelector,
     ) -> FoundReplicas {
-        let found = self.replicas_at(self.possible_members(store, per, selectors), selectors).await;
+        let found =
+            self.replicas_at(self.possible_members(store, per, selectors), selectors, on).await;
         if per.is_none() || !found.members.is_empty() {
             return found;
         }
@@ -60,17 +63,18 @@ impl StoreAdmin {
             .collect();
         let groups = self.recorded_groups(store, per);
         let sites = groups.into_iter().map(|instance| (instance, selected.clone())).collect();
-        self.replicas_at(sites, selectors).await
+        self.replicas_at(sites, selectors, on).await
     }
 
     async fn replicas_at(
         &self,
         sites: BTreeMap<StoreInstance, BTreeSet<NodeId>>,
         selectors: &[LabelSelector],
+        on: &LabelSelector,
     ) -> FoundReplicas {
         let asked: Vec<_> = sites
             .into_iter()
-            .map(|(instance, nodes)| self.replicas_among(instance, nodes, selectors))
+            .map(|(instance, nodes)| self.replicas_among(instance, nodes, selectors, on))
             .collect();
         let sites: Vec<_> = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
 
@@ -119,6 +123,7 @@ impl StoreAdmin {
         instance: StoreInstance,
         nodes: BTreeSet<NodeId>,
         selectors: &[LabelSelector],
+        on: &LabelSelector,
     ) -> FoundReplicas {
         let nodes = Vec::from_iter(nodes);
         let mut reports: BTreeMap<NodeId, Option<ReplicaStatus>> = BTreeMap::new();
@@ -142,7 +147,7 @@ impl StoreAdmin {
 
             // Any report keeps the store from being deleted, but only a holder's decides where it continues.
             found.members.insert(*node);
-            let named = selectors.iter().filter(|on| !on.is_empty());
+            let named = selectors.iter().filter(|one| !one.is_empty()).chain([on]);
             if !self.is_believed(*node, &instance, named) {
                 if !status.is_tiebreaker {
                     found.unverified.insert(*node);

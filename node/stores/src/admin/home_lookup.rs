@@ -8,6 +8,7 @@ use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::senders::StoreSenders;
+use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::placement;
 use wattle_mesh_core::routing::carries;
 use wattle_node_base::state::{NodeState, homes};
@@ -25,30 +26,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of nodes tried as the home of an empty store, or asked about a switch.
 const MAX_TRIED: usize = 8;
 
-/// A node that reports data of a store, although its labels give it no say in that. It may be honest, or stolen.
-#[derive(Debug, Clone, Copy)]
-pub struct UnverifiedReport {
-    /// The node that reports it.
-    pub reporter: NodeId,
-    /// The node that is said to have the data.
-    pub holder: NodeId,
-}
-
-impl UnverifiedReport {
-    /// The report of `node` on itself.
-    pub fn own(node: NodeId) -> Self {
-        Self { reporter: node, holder: node }
-    }
-}
-
 impl StoreAdmin {
     /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes,
-    /// except those of version 0.1. It believes those that may hold the store, or that its next `on` selects.
+    /// except those of version 0.1. It believes those that may hold the store, or that its next `on` selects. If only
+    /// others report data, the error is one of their reports.
     pub async fn find_home(
         &self,
         store: &ComponentId,
         on: Option<&LabelSelector>,
-    ) -> Result<Option<NodeId>, UnverifiedReport> {
+    ) -> Result<Option<NodeId>, DataReport> {
         if let Some(home) = self.knows_home(store).await.ok().flatten() {
             // The store may have moved again, and its previous home knows where.
             let is_there = home != self.state.id() && answers_transfers(&self.state, home);
@@ -66,12 +52,17 @@ impl StoreAdmin {
 
         let reporters: BTreeMap<_, _> =
             answers.into_iter().map(|(node, home)| (home, node)).collect();
-        for (holder, reporter) in reporters.into_iter().take(MAX_TRIED) {
-            if self.may_have_data(holder, store).await {
-                return Err(UnverifiedReport { reporter, holder });
+        let members = reporters.iter().filter(|(holder, _)| !self.state.is_gone(**holder));
+        let reports: Vec<_> =
+            members.map(|(&holder, &reporter)| DataReport { reporter, holder }).collect();
+        for report in reports.into_iter().take(MAX_TRIED) {
+            if self.may_have_data(report.holder, store).await {
+                return Err(report);
             }
         }
-        Ok(None)
+
+        // A revoked home can't be given the store, so anybody may name it.
+        Ok(reporters.into_keys().find(|holder| self.state.is_gone(*holder)))
     }
 
     /// The reachable nodes that remember a home of `store`, each with that home.
@@ -97,7 +88,7 @@ impl StoreAdmin {
         &self,
         store: &ComponentId,
         on: &LabelSelector,
-    ) -> Result<Option<NodeId>, UnverifiedReport> {
+    ) -> Result<Option<NodeId>, DataReport> {
         let last = self.find_home(store, Some(on)).await;
         if Purpose::of(store).is_none() {
             return last;
