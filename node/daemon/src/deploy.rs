@@ -25,6 +25,7 @@ mod store_deletion;
 mod store_move;
 mod stores;
 mod unserved;
+mod unverified;
 mod update;
 mod upgrade_gate;
 mod versions;

@@ -1,5 +1,6 @@
 //! Claims to a store by nodes whose labels give them no say in it: those of former homes, and those of a thief.
 
+use wattle_contracts::id::Labels;
 use wattle_contracts::record::{AppVersion, HomeClaims, HomeRole, StoreInstance};
 use wattle_tests::command::Answer;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
@@ -93,7 +94,7 @@ async fn a_removed_store_that_only_its_home_remembers_does_not_start_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_false_claim_to_a_removed_store_names_its_sender_and_costs_no_data() {
+async fn false_claims_to_undeclared_stores_cost_no_data_and_expose_their_sender() {
     let chain = Chain::start().await;
     let Chain { mesh, office, liar, .. } = &chain;
     let store = "[provider.notes]\ncontract = 'wasi:keyvalue'\non = { cell = 'hq' }";
@@ -103,9 +104,16 @@ async fn a_false_claim_to_a_removed_store_names_its_sender_and_costs_no_data() {
         as_admin(mesh, office, line).await.ok();
     }
 
-    let instance = StoreInstance { store: "chain/notes".parse().unwrap(), site: None };
-    let role = HomeRole::Gave { to: office.id().parse().unwrap(), attempt: None };
-    let claims = HomeClaims { roles: [(instance, role)].into(), ..HomeClaims::default() };
+    let north = Labels::from([("cell".into(), "north".into())]);
+    let instance =
+        |store: &str, per| StoreInstance::of(store.parse().unwrap(), per, &north).unwrap();
+    let gave = HomeRole::Gave { to: office.id().parse().unwrap(), attempt: None };
+    let roles = [
+        (instance("chain/notes", None), HomeRole::Home),
+        (instance("chain/notes", Some("cell")), HomeRole::Home),
+        (instance("chain/drafts", None), gave),
+    ];
+    let claims = HomeClaims { roles: roles.into(), ..HomeClaims::default() };
     let (key, body) = claims.to_record(liar.mesh.node_id());
     push(&chain, key.clone(), body);
     eventually("the office has the claim", PATIENCE, async || {
@@ -114,10 +122,15 @@ async fn a_false_claim_to_a_removed_store_names_its_sender_and_costs_no_data() {
     })
     .await;
 
+    let said = as_admin(mesh, office, "apply app.toml").await.ok();
+    assert!(said.contains("continues with the data"), "{said}");
+    assert_eq!(as_admin(mesh, office, "kv get chain/notes tea").await.ok().trim(), "250");
+
+    mesh.write("app.toml", format!("app = 'chain'\n{}", store.replace("notes", "drafts")));
     let why = as_admin(mesh, office, "apply app.toml").await.refused();
     assert!(why.contains(&format!("wattle access revoke {}", liar.id())), "{why}");
 
     mesh.run(office, &format!("access revoke {} --yes --key admin.key", liar.id())).await.ok();
     as_admin(mesh, office, "apply app.toml").await.ok();
-    assert_eq!(as_admin(mesh, office, "kv get chain/notes tea").await.ok().trim(), "250");
+    as_admin(mesh, office, "kv put chain/drafts tea 300").await.ok();
 }

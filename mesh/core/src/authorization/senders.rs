@@ -109,8 +109,9 @@ impl SenderFacts<'_> {
             (self.has_seat(spec) && !(self.is_in_place)())
                 || spec.node.is_some_and(|home| self.rights.present(home) == self.node)
         };
-        self.desired.homes().role(self.node, self.instance) == Some(HomeRole::Home)
-            || declaration(self.desired, self.instance).is_some_and(had_it)
+        // Any node may claim to be the home of an undeclared store.
+        let is_home = self.desired.homes().role(self.node, self.instance) == Some(HomeRole::Home);
+        declaration(self.desired, self.instance).is_some_and(|spec| is_home || had_it(spec))
             || (self.earlier)().iter().any(had_it)
     }
 

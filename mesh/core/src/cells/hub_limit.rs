@@ -12,7 +12,7 @@ use super::role::{CellWork, MAX_HUBS, Workloads, is_lone_group};
 #[error(
     "`{part}` is shared by all sites and may run at {about}{hubs} sites, each of which would have \
      to connect to every other; the limit is {MAX_HUBS}. Nothing was changed. Give each site its \
-     own with per = \"cell\", or confine it with on = {{ cell = \"NAME\" }}",
+     own with per = \"cell\", or confine it with on = {{ cell = \"ID\" }}",
     about = if *is_estimate { "about " } else { "" }
 )]
 pub struct TooManyHubs {

@@ -23,7 +23,7 @@ use crate::roster::rebuild;
 const MAX_HANDOVERS: usize = 8;
 
 /// The claims of all nodes that the records know, each under the node's present id.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct HomeDirectory {
     nodes: BTreeMap<NodeId, (Version, Arc<HomeClaims>)>,
     /// The labels to which invitations and admins bind nodes.
@@ -272,13 +272,20 @@ impl HomeDirectory {
         own.chain(named).filter(move |(instance, _)| instance.store == *store)
     }
 
-    /// The nodes, also revoked ones, whose claims name a home of `instance`.
-    pub fn witnesses(&self, instance: &StoreInstance) -> impl Iterator<Item = NodeId> {
-        let names_home = move |node: &Claimant<'_>| {
-            let role = node.role(instance);
-            matches!(role, Some(HomeRole::Home | HomeRole::Gave { .. } | HomeRole::Follower(_)))
-        };
-        self.claimants().filter(names_home).map(|node| node.id)
+    /// A copy with only those roles for `store` that are believed.
+    pub fn believing(
+        &self,
+        store: &ComponentId,
+        is_believed: impl Fn(NodeId, &StoreInstance) -> bool,
+    ) -> Self {
+        let mut copy = self.clone();
+        for (node, (_, claims)) in &mut copy.nodes {
+            let stays = |one: &StoreInstance| one.store != *store || is_believed(*node, one);
+            if !claims.roles.keys().all(stays) {
+                Arc::make_mut(claims).roles.retain(|instance, _| stays(instance));
+            }
+        }
+        copy
     }
 
     /// The state of one instance, whose provider has these labels in `on`. For all sites, use [`Self::states`].

@@ -41,6 +41,11 @@ impl Rights {
         !self.is_confined(node) || self.bound_labels(node).may_hold(instance, app)
     }
 
+    /// Whether the reports of `node` on a shared store will count once that is declared with `on`. Until then, anybody's do.
+    pub fn will_have_say(&self, node: NodeId, on: &LabelSelector) -> bool {
+        !self.is_confined(node) || self.bound_labels(node).may_match(on)
+    }
+
     /// Removes the runs of the timers that `node` can't have run. Returns whether the report is unchanged.
     pub fn confine_runs(&self, node: NodeId, runs: &mut TimerRuns, app: Option<&App>) -> bool {
         let bound = self.bound_labels(node);

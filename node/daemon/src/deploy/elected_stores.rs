@@ -37,10 +37,18 @@ impl Deployer {
         let newest = desired.update(&store.app).map(|update| &update.declared.providers);
         let newest = newest.and_then(|all| all.get(&store.name)).filter(|_| declared.is_none());
         let was_elected = was_elected || newest.is_some_and(ProviderSpec::is_elected);
-        let holders = desired.homes().possible_holders(store);
+
+        let last = declared.cloned().or_else(|| self.last_declaration(store));
+        let homes = self.believed_homes(desired, store, (last.as_ref(), wanted), was_elected);
+        if declared.is_none() && !matches!(group, GroupPlan::Continue(Some(_))) {
+            self.check_ignored_claims(desired, store, &homes).await?;
+        }
+
+        let holders = homes.possible_holders(store);
         let (same, other): (Vec<_>, Vec<_>) = holders
             .partition(|(one, _)| one.site.as_ref().map(|site| &site.label) == wanted.per.as_ref());
-        if declared.map_or(same.is_empty(), |spec| spec.per != wanted.per) {
+        let has_other_per = last.is_some_and(|spec| spec.per != wanted.per);
+        if has_other_per || (declared.is_none() && same.is_empty()) {
             let stranded = match other.first() {
                 Some((_, node)) => Some(*node),
                 None if wanted.per.is_some() && !was_elected => {
@@ -66,26 +74,13 @@ impl Deployer {
         if declared.is_some() && !was_elected {
             return Ok(HomeSource::Record(None));
         }
-
-        // Any node may claim an undeclared store, so only the claims that will count show that it was elected.
-        let instance = StoreInstance { store: store.clone(), site: None };
-        let is_witnessed = was_elected
-            || desired.homes().witnesses(&instance).any(|node| !self.would_ignore(node, wanted));
-        if !is_witnessed
-            && !matches!(group, GroupPlan::Continue(Some(_)))
-            && let Some((_, report)) =
-                desired.homes().reports(store).find(|(one, _)| **one == instance)
-        {
-            return Err(self.unverified(store, report));
-        }
-
         // Its nodes may have elected a home of which this node knows nothing yet, so the record never names one.
-        Ok(match desired.homes().state(&instance, &wanted.on) {
+        let instance = StoreInstance { store: store.clone(), site: None };
+        Ok(match homes.state(&instance, &wanted.on) {
             HomeState::Waiting(HomeWait::Revoked(home)) => HomeSource::Record(Some(home)),
             HomeState::Waiting(wait) if wait.is_open() && !was_elected && other.is_empty() => {
                 HomeSource::Record(None)
             }
-            _ if !is_witnessed && other.is_empty() => HomeSource::Record(None),
             state => {
                 // The command waits for an election, and reports it only if it does not end.
                 let view = self.state.view().unwrap_or_default();
@@ -94,13 +89,6 @@ impl Deployer {
                 notes.extend(state.problem(&instance).filter(|_| !will_end));
                 HomeSource::Election
             }
-        })
-    }
-
-    /// Whether a hardened mesh would ignore the claims of `node` about a shared store that is `wanted` like this.
-    fn would_ignore(&self, node: NodeId, wanted: &ManifestProvider) -> bool {
-        self.state.mesh().map(|mesh| mesh.rights()).is_some_and(|rights| {
-            rights.is_confined(node) && !rights.bound_labels(node).may_match(&wanted.on)
         })
     }
 

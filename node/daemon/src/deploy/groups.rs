@@ -63,12 +63,15 @@ impl Deployer {
 
         let selectors = selectors(declared, wanted, request);
         let found = self.stores.find_replicas(store, per, &selectors, &wanted.on).await;
-        if let Some(node) = found.unverified.first()
-            && declared.is_none()
-            && per.is_none()
-            && found.holders.is_empty()
-        {
-            return Err(self.unverified(store, DataReport::own(*node)));
+        if declared.is_none() && per.is_none() && found.holders.is_empty() {
+            if let Some(node) = found.unverified.first() {
+                return Err(self.unverified(store, DataReport::own(*node)));
+            }
+            if let Some(instance) = recorded.first().filter(|_| !was_group)
+                && !self.has_believed_lineage(instance, wanted)?
+            {
+                return Ok(GroupPlan::Absent);
+            }
         }
 
         let is_pinned = declared.is_some() && !is_declared;

@@ -9,7 +9,6 @@ use wattle_contracts::record::ReplicationMode::EachSide;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreDeletion};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
@@ -51,11 +50,11 @@ pub(crate) enum StoreChangeError {
     /// In a hardened mesh, only a node without a say in a removed store knows of its data.
     #[error(
         "node {name} reports data of store `{store}` on node {holder}, but its labels give it no say in that store, so \
-         nothing was changed. To use the data, start the node that has it, and declare the store as it was, with an `on` \
-         that selects that node. To delete the data: wattle store rm {store}. If that node is gone for good, revoke it. If \
-         the report is false (see: wattle help stolen-key): wattle access revoke {reporter}"
+         nothing was changed. While the node with the data runs, either declare the store as it was, with an `on` that \
+         selects that node, or delete the data (wattle store rm {store}). Otherwise, give the new store another name. If the \
+         report is false (see: wattle help stolen-key): wattle access revoke {reporter}"
     )]
-    UnverifiedData { store: ComponentId, reporter: NodeId, name: Box<str>, holder: Box<str> },
+    UnverifiedData { store: ComponentId, reporter: NodeId, name: String, holder: String },
     /// A second home would split a store whose first home may come back.
     #[error(
         "--new-stores does not replace store `{store}`: its home is unreachable and may come back \
@@ -297,17 +296,6 @@ impl Deployer {
             plan.homes.insert(name.clone(), home);
         }
         Ok(plan)
-    }
-
-    /// The refusal of a `report` that only the operator can judge. Believing it could hand `store` to a thief, and
-    /// ignoring it could start the store empty.
-    pub(super) fn unverified(&self, store: &ComponentId, report: DataReport) -> StoreChangeError {
-        StoreChangeError::UnverifiedData {
-            store: store.clone(),
-            reporter: report.reporter,
-            name: self.name_of(report.reporter).into(),
-            holder: self.name_of(report.holder).into(),
-        }
     }
 
     /// Whether the last `home` of a deleted store lacks the labels of a new group, whose other nodes would refuse it.

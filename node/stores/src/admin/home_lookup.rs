@@ -50,19 +50,15 @@ impl StoreAdmin {
             return Ok(Some(home));
         }
 
-        let reporters: BTreeMap<_, _> =
+        let mut reporters: BTreeMap<_, _> =
             answers.into_iter().map(|(node, home)| (home, node)).collect();
-        let members = reporters.iter().filter(|(holder, _)| !self.state.is_gone(**holder));
-        let reports: Vec<_> =
-            members.map(|(&holder, &reporter)| DataReport { reporter, holder }).collect();
-        for report in reports.into_iter().take(MAX_TRIED) {
-            if self.may_have_data(report.holder, store).await {
-                return Err(report);
+        reporters.retain(|holder, _| !self.state.is_gone(*holder));
+        for (holder, reporter) in reporters.into_iter().take(MAX_TRIED) {
+            if self.may_have_data(holder, store).await {
+                return Err(DataReport { reporter, holder });
             }
         }
-
-        // A revoked home can't be given the store, so anybody may name it.
-        Ok(reporters.into_keys().find(|holder| self.state.is_gone(*holder)))
+        Ok(None)
     }
 
     /// The reachable nodes that remember a home of `store`, each with that home.
