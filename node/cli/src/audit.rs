@@ -81,7 +81,7 @@ impl Data {
         ensure!(
             !all.is_empty(),
             "{} has no audit log of {cell}: the oldest node of the office keeps those of a connected site, and the node that took \
-             its first bundle those of an offline one",
+             its first bundle those of an offline one. For this node's own log, omit --site",
             self.data.display()
         );
 
