@@ -30,7 +30,7 @@ use anyhow::{Context as _, Result};
 use futures::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
-use wattle_contracts::consensus::ReplicaStatus;
+use wattle_contracts::consensus::{Lineage, ReplicaStatus};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreEventKind, StoreInstance};
 use wattle_contracts::trust::UnixMillis;
@@ -306,7 +306,15 @@ impl ReplicaHost {
         let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(()) };
         // Otherwise its records would keep the next store of this name from being founded.
         let desired = self.refresher.fresh_desired_state();
-        let recorded = self.epochs().of(&group.instance, desired.deletions()).current();
+        let epochs = self.epochs();
+        // Any node may record a lineage of an undeclared store, and this node must not vouch for it.
+        let recorded = Lineage::greatest(
+            epochs
+                .of(&group.instance, desired.deletions())
+                .lineages()
+                .filter(|(writer, _)| self.state.may_hold(*writer, &group.instance))
+                .map(|(_, lineage)| lineage),
+        );
         let own = group.with(|shared| shared.status.as_ref().map(|status| status.lineage));
         if let Some(last) = recorded.into_iter().chain(own).max_by_key(|it| it.epoch()) {
             self.record(&group.instance, StoreEventKind::Ended(last)).await?;

@@ -20,9 +20,15 @@ impl BoundLabels {
             tiebreaker.is_some_and(|on| self.may_match(on))
         };
 
+        let shared_stores = || specs().filter(|spec| spec.per.is_none() && spec.kind.is_stateful());
+
         let is_selected = match &instance.site {
             // `on` does not count at a site, which may run a version that the records no longer have.
             Some(site) => self.may_have(&site.label, &site.value),
+            // Another version may use the name for something that all sites run.
+            None if shared_stores().next().is_some() => {
+                shared_stores().any(|spec| self.may_match(&spec.on))
+            }
             // The data of a removed store may be anywhere, and nobody uses it.
             None => specs().next().is_none() || specs().any(|spec| self.may_match(&spec.on)),
         };

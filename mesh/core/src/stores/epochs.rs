@@ -15,7 +15,7 @@ use wattle_contracts::record::{
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_contracts::trust::UnixMillis;
 
-use super::Deletions;
+use super::{Deletions, declaration_in};
 use crate::rights::Rights;
 
 /// The number of lineages of one store that one node keeps in its record.
@@ -53,6 +53,15 @@ impl EpochDirectory {
         self.0.retain(|instance, events| {
             let app = get(&RecordKey::App(instance.store.app.clone())).and_then(Record::app);
             events.retain(|(writer, _)| rights.may_report_on(*writer, instance, app));
+
+            // Anybody may report on an undeclared shared store, but must not hide its group from the next declaration.
+            if instance.site.is_none()
+                && app.and_then(|app| declaration_in(app, instance)).is_none()
+            {
+                events.retain(|(writer, event)| {
+                    !matches!(event.kind, StoreEventKind::Ended(_)) || !rights.is_confined(*writer)
+                });
+            }
             !events.is_empty()
         });
         self

@@ -1,6 +1,7 @@
 //! The say of one site in a hardened mesh.
 
 mod replication;
+mod shared_stores;
 
 use std::sync::Arc;
 use std::time::Duration;

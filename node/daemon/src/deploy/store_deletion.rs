@@ -146,7 +146,10 @@ impl Deployer {
 }
 
 /// The declarations of `store` in the kept versions of its app.
-fn kept_declarations(records: &RecordSnapshot, store: &ComponentId) -> Vec<ProviderSpec> {
+pub(super) fn kept_declarations(
+    records: &RecordSnapshot,
+    store: &ComponentId,
+) -> Vec<ProviderSpec> {
     let specs = (0..AppVersion::EARLIER).filter_map(|slot| {
         let record = records.get(&AppVersion::key(&store.app, slot))?;
         let (_, version) = AppVersion::read(&record.key, &record.body)?;

@@ -211,7 +211,7 @@ impl Deployer {
             let last = match declared {
                 Some(spec) => spec.node.filter(|_| spec.per.is_none()),
                 None => match self.stores.find_home_on(&store, &wanted.on).await {
-                    Ok(last) => last,
+                    Ok(last) => last.or_else(|| self.last_recorded_home(&store)),
                     Err(_) if matches!(group, GroupPlan::Continue(Some(_))) => None,
                     Err(report) => return Err(self.unverified(&store, report).into()),
                 },
@@ -296,6 +296,11 @@ impl Deployer {
             plan.homes.insert(name.clone(), home);
         }
         Ok(plan)
+    }
+
+    /// The home of the undeclared `store` in a kept version of its app.
+    fn last_recorded_home(&self, store: &ComponentId) -> Option<NodeId> {
+        self.last_declaration(store).filter(|spec| spec.per.is_none())?.node
     }
 
     /// Whether the last `home` of a deleted store lacks the labels of a new group, whose other nodes would refuse it.

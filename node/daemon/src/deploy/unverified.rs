@@ -10,6 +10,7 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::homes::{DataReport, HomeDirectory};
 
 use super::Deployer;
+use super::store_deletion::kept_declarations;
 use super::stores::StoreChangeError;
 
 impl Deployer {
@@ -21,19 +22,24 @@ impl Deployer {
         (last, wanted): (Option<&ProviderSpec>, &ManifestProvider),
         is_elected: bool,
     ) -> HomeDirectory {
-        let rights = self.state.mesh().map(|mesh| mesh.rights());
-        desired.homes().believing(store, |node, instance| {
-            let Some(rights) = rights.as_ref().filter(|it| it.is_confined(node)) else {
-                return true;
-            };
-            let per = instance.site.as_ref().map(|site| &site.label);
-            let last = last.filter(|spec| spec.per.as_ref() == per);
-            let on =
-                if per == wanted.per.as_ref() { Some(&wanted.on) } else { last.map(|it| &it.on) };
+        let Some(mesh) = self.state.mesh() else { return desired.homes().clone() };
+        let rights = mesh.rights();
+        let records = mesh.records();
+        // Without a kept version, nothing tells which `per` the store had.
+        let had_wanted_per = last.is_none_or(|spec| spec.per == wanted.per)
+            || kept_declarations(&records, store).iter().any(|spec| spec.per == wanted.per);
 
-            // The directory has checked the claims to a site's store, and to a declared one.
-            let is_checked = per.is_some() || (is_elected && last.is_some());
-            on.is_some_and(|on| is_checked || rights.will_have_say(node, on))
+        desired.homes().believing(store, |node, instance| {
+            let per = instance.site.as_ref().map(|site| &site.label);
+            let is_wanted = per == wanted.per.as_ref();
+            match last.filter(|spec| spec.per.as_ref() == per) {
+                _ if !rights.is_confined(node) => true,
+                // The directory has checked the claims to a site's store, and to a declared one.
+                Some(_) if per.is_some() || is_elected => true,
+                _ if is_wanted && per.is_some() => had_wanted_per,
+                _ if is_wanted => rights.will_have_say(node, &wanted.on),
+                last => last.is_some_and(|spec| rights.will_have_say(node, &spec.on)),
+            }
         })
     }
 

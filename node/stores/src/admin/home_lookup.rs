@@ -115,7 +115,12 @@ impl StoreAdmin {
         let is_selected = self.state.with_labels_of(node, |labels| {
             instance.is_used_by(labels) && selectors.into_iter().any(|on| carries(labels, on))
         });
-        is_selected || self.state.may_hold(node, instance)
+        // The nodes of a site trust each other, but a shared store is not theirs to place.
+        let is_only_neighbour = instance.site.is_none()
+            && self.state.mesh().map(|mesh| mesh.rights()).is_some_and(|rights| {
+                rights.is_confined(node) && rights.is_at(node, &self.state.cell())
+            });
+        is_selected || (!is_only_neighbour && self.state.may_hold(node, instance))
     }
 
     /// Chooses the home of an empty store, avoiding nodes that hold old data of it. Also returns whether it found
