@@ -316,3 +316,25 @@ fn a_database_that_is_assigned_to_another_store_keeps_its_ids() {
         assert_eq!(office.booked(), [1, 2], "{source:?} to {target:?}");
     }
 }
+
+#[test]
+fn a_waiting_row_is_booked_once_whichever_store_sends_it_first() {
+    for (source, target) in MOVES {
+        let mut office = Office::new(true);
+        let original = Database::new(OUTBOX);
+        insert(&original, 1, 1);
+        let restored = original.copy();
+        source.restore(&restored, target);
+
+        // This backup is older than the first write of the target's log.
+        insert(&restored, 2, 2);
+        let third = Store("stall", "west");
+        let again = restored.copy();
+        target.restore(&again, third);
+
+        office.drain(target, &restored);
+        office.drain(source, &original);
+        office.drain(third, &again);
+        assert_eq!(office.booked(), [1, 2], "{source:?} to {target:?}");
+    }
+}

@@ -272,26 +272,32 @@ impl OriginCheck<'_> {
             to: delivery.group.site.as_ref(),
         };
         let mut origin = self.verify(claim)?;
-        if stamp.is_some_and(|stamp| IdOwner::of(stamp.id.publisher).is_none()) {
-            // A site's copy may outlast its outbox, and must not be refused for that.
-            let of_copy = formers.outbox.filter(|_| self.believes(&(self.peer)(publisher)));
-            origin.id_scope = self.id_scope(claim, log.and_then(|log| log.outbox).or(of_copy))?;
+        if let Some(Stamp { id, .. }) = stamp.filter(|it| IdOwner::of(it.id.publisher).is_none()) {
+            origin.id_scope =
+                self.id_scope(claim, log.and_then(|log| log.outbox), formers.outbox)?;
+            let inherited = log.map_or(&formers.inherited, |log| &log.inherited);
+            origin
+                .id_scope
+                .outboxes
+                .extend(self.former_stores(publisher, inherited.outboxes_of(id).collect())?);
         }
         Ok(Some(origin))
     }
 
-    /// The scope of an id without an owner. Unless its outbox is `named`, each that grants the subject counts.
+    /// The scope of an id without an owner. Its log has `named` the outbox, unless it is a copy, as in a bundle.
     fn id_scope(
         &self,
         claim: OriginClaim<'_>,
         named: Option<OutboxTag>,
+        of_copy: Option<OutboxTag>,
     ) -> Result<IdScope, OriginRefusal> {
         let grants = self.desired.message_grants();
         let peer = (self.peer)(claim.publisher);
         let is_checked = self.rights.is_hardened() && !self.believes(&peer);
-        // A central node is honest, but a site may have written the row that it sends.
-        let is_confined = is_checked || (self.rights.is_hardened() && named.is_some());
+        let is_allowed = |it: &OutboxTag| !is_checked || grants.may_record(self.rights, &peer, *it);
 
+        // A copy may outlast its outbox, and must not be refused for that.
+        let named = named.or(of_copy.filter(is_allowed));
         let mut outboxes: BTreeSet<OutboxTag> = named.into_iter().collect();
         if named.is_none() {
             for grant in grants.covering(claim.subject, claim.target) {
@@ -300,14 +306,32 @@ impl OriginCheck<'_> {
             }
         }
 
-        // A store that is no outbox now may be the former or the future name of another site's.
-        outboxes.retain(|it| {
-            !is_checked || (grants.is_outbox(it.store) && grants.may_serve(self.rights, &peer, *it))
-        });
+        outboxes.retain(is_allowed);
         if is_checked && outboxes.is_empty() {
             return Err(OriginRefusal::Id(claim.publisher));
         }
+        let is_confined = is_checked || (self.rights.is_hardened() && named.is_some());
         Ok(IdScope { outboxes, is_confined })
+    }
+
+    /// Those of the `former` stores of a row for which `node` records it too, since they may still send it. If all are
+    /// another site's, the row is refused like one whose id names its owner: it would be booked once for each.
+    fn former_stores(
+        &self,
+        node: NodeId,
+        mut former: Vec<OutboxTag>,
+    ) -> Result<Vec<OutboxTag>, OriginRefusal> {
+        let grants = self.desired.message_grants();
+        let peer = (self.peer)(node);
+        if former.is_empty() || !self.rights.is_hardened() || self.believes(&peer) {
+            return Ok(former);
+        }
+
+        if !former.iter().any(|it| grants.may_serve(self.rights, &peer, *it)) {
+            return Err(OriginRefusal::Id(node));
+        }
+        former.retain(|it| grants.may_record(self.rights, &peer, *it));
+        Ok(former)
     }
 
     /// The grant that covers a message, and the site that it proves.

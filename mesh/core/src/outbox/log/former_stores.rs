@@ -4,7 +4,7 @@
 //! finds another name than its own *inherits* the ids that the database had there. It writes that before it
 //! reads any row.
 //!
-//! A restore adds what the log can't know: the name, if the backup is older than the log's first write, and the last row of the
+//! A restore adds what the log can't know: the source, whose log may not have written its name yet, and the last row of the
 //! backup, since an app may add more before the log runs.
 
 use std::collections::BTreeMap;
@@ -23,6 +23,9 @@ use crate::outbox::transactional::create_table;
 /// The stored value with the tag of the database's store.
 const STORE: &str = "store";
 
+/// The stored value with the tag of the store whose backup was restored. It counts only together with [`RESTORED`].
+const SOURCE: &str = "source";
+
 /// The stored value with the position of the last restored row. It is empty once the log has seen it.
 const RESTORED: &str = "restored";
 
@@ -32,15 +35,12 @@ const INHERITED: &str = "inherited";
 /// The statements for a database with an outbox, before its backup from `source` is restored into another store. They
 /// have no parameters.
 pub fn mark_restored_outbox(source: OutboxTag) -> Vec<SqlStatement> {
-    let name = format!(
-        "INSERT OR IGNORE INTO wattle_outbox_state VALUES ('{STORE}', '{}')",
-        text(&source)
-    );
+    let source = text(&source);
+    let name = format!("INSERT OR IGNORE INTO wattle_outbox_state VALUES ('{STORE}', '{source}')");
     let last_row = format!(
-        "INSERT INTO wattle_outbox_state VALUES ('{RESTORED}', max(\
+        "INSERT OR REPLACE INTO wattle_outbox_state VALUES ('{SOURCE}', '{source}'), ('{RESTORED}', max(\
            (SELECT coalesce(max(position), 0) FROM wattle_outbox), \
-           (SELECT coalesce(max(position), 0) FROM wattle_outbox_retained))) \
-         ON CONFLICT DO UPDATE SET value = excluded.value WHERE value = ''"
+           (SELECT coalesce(max(position), 0) FROM wattle_outbox_retained)))"
     );
 
     let marks = [name, last_row].map(|it| SqlStatement::change(&it, Vec::new()));
@@ -52,7 +52,7 @@ pub(super) fn last_ids_query(present: Option<OutboxTag>) -> SqlStatement {
     let value =
         |name| format!("(SELECT nullif(value, '') FROM wattle_outbox_state WHERE name = '{name}')");
     // As a condition in `WHERE`, SQLite would test this for each row.
-    let has_moved = format!("{} <> $1", value(STORE));
+    let has_moved = format!("{} <> $1 OR {} NOT NULL", value(STORE), value(RESTORED));
     // A scheduled message gets its position only when it is due.
     let is_old = format!(
         "(position <= coalesce({} + 0, position) OR writer GLOB 'later-*')",
@@ -84,22 +84,26 @@ pub(super) fn outbox_tag(desired: &DesiredState, store: &ComponentId) -> Option<
 
 impl Log {
     /// Loads the inherited ids. If the database names another store, the `last` ids of its writers become inherited too.
-    pub(super) fn inherit(&mut self, values: &BTreeMap<String, String>, last: Vec<MessageId>) {
+    pub(super) fn inherit(&mut self, values: &BTreeMap<String, String>, mut last: Vec<MessageId>) {
         self.inherited = stored(values, INHERITED).unwrap_or_default();
         let named: Option<OutboxTag> = stored(values, STORE);
         self.is_named = named == self.outbox;
-        let Some((former, present)) = named.zip(self.outbox) else { return };
-
-        if former != present {
-            // The log still asks for some messages that it has deleted.
-            let queues = values.keys().filter(|name| name.contains('/'));
-            let positions: Vec<Position> = queues.filter_map(|name| stored(values, name)).collect();
-            self.inherited.add(former, positions.iter().flat_map(Position::ids).chain(last));
-            self.changes.values.insert(INHERITED.into(), text(&self.inherited));
-        } else if values.get(RESTORED).is_none_or(String::is_empty) {
+        let is_restored = values.get(RESTORED).is_some_and(|it| !it.is_empty());
+        if named.is_none() || self.outbox.is_none() || (self.is_named && !is_restored) {
             return;
         }
 
+        // The log still asks for some messages that it has deleted.
+        let queues = values.keys().filter(|name| name.contains('/'));
+        for position in queues.filter_map(|name| stored::<Position>(values, name)) {
+            last.extend(position.ids());
+        }
+        let source = stored::<OutboxTag>(values, SOURCE).filter(|_| is_restored);
+        for former in named.into_iter().chain(source).filter(|it| Some(*it) != self.outbox) {
+            self.inherited.add(former, last.iter().copied());
+        }
+
+        self.changes.values.insert(INHERITED.into(), text(&self.inherited));
         self.changes.values.insert(RESTORED.into(), String::new());
         self.write_within(Duration::ZERO);
     }

@@ -139,9 +139,25 @@ impl MessageGrants {
         })
     }
 
-    /// Whether `store` is the outbox of a provider.
-    pub(super) fn is_outbox(&self, store: OwnerTag) -> bool {
-        self.stores.contains_key(&store)
+    /// Whether `peer` may have ids without an owner recorded under `outbox`. An instance that is not declared may be a former or
+    /// a future one, and so must be of its own site.
+    pub(super) fn may_record(
+        &self,
+        rights: &Rights,
+        peer: &MessagePeer,
+        outbox: OutboxTag,
+    ) -> bool {
+        let is_site = |name: &str| OwnerTag::of_name(name) == outbox.site;
+        let serves = |hosts: &Hosts| {
+            peer.places.iter().any(|(_, labels)| {
+                let own = hosts.per.as_ref().and_then(|label| labels.get(label));
+                hosts.include(rights, peer, labels) && is_site(own.map_or("", String::as_str))
+            })
+        };
+        match self.stores.get(&outbox.store) {
+            Some(versions) => versions.iter().any(serves),
+            None => peer.sites().any(|site| is_site(site.as_str())),
+        }
     }
 
     /// Whether `peer` may serve the instance of an outbox. The ids of a store that is not declared are nobody's.

@@ -5,6 +5,7 @@ use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{InviteKey, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
+use wattle_contracts::message::Formers;
 use wattle_contracts::record::{
     App, ComponentSpec, Hardening, Hlc, MembershipRecord, ProviderSpec, Record, RecordBody,
     RecordKey,
@@ -275,6 +276,37 @@ fn an_id_without_an_owner_counts_within_an_outbox_that_its_sender_may_serve() {
     // A central sender, and a receiver that has not heard of the hardening, still find the confined entries.
     assert_eq!(scope(&hardened(), 0, Some(1)), within(1, true));
     assert_eq!(scope(&plain(), 1, Some(1)), within(1, false));
+}
+
+#[test]
+fn a_site_records_a_copy_under_its_own_present_and_former_stores_only() {
+    let shared = CHAIN.replace("per = \"cell\"\n", "").replace("{site}", "*");
+    let north = OutboxTag::new("chain/shop", "north");
+    let south = OutboxTag::new("chain/shop", "south");
+    let removed = OutboxTag::new("chain/kiosk", "north");
+
+    for (app, outbox, former, expected) in [
+        (CHAIN, removed, None, vec![removed]),
+        (CHAIN, south, None, vec![north]),
+        (CHAIN, north, Some(removed), vec![north, removed]),
+        (CHAIN, north, Some(OutboxTag::new("chain/kiosk", "south")), vec![north]),
+        (CHAIN, north, Some(south), vec![]),
+        (shared.as_str(), south, None, vec![OutboxTag::new("chain/shop", "")]),
+    ] {
+        let id = message_id(&"chain".parse().unwrap(), "import", 1);
+        let mut formers = Formers { outbox: Some(outbox), ..Formers::default() };
+        if let Some(former) = former {
+            formers.inherited.add(former, [id].into_iter());
+        }
+        let stamp = Stamp { id, floor: 1, deadline: None, is_again: false };
+        let body = Stamp::wrap_formers(&formers, stamp.wrap(b"tea"));
+
+        let mut records = hardened();
+        records[SITES.len()] = declared(app, 1);
+        let origin = Receiver::new(0, &records).origin_of(1, "chain/chain", "sales.north", body);
+        let expected = (!expected.is_empty()).then(|| BTreeSet::from_iter(expected));
+        assert_eq!(origin.map(|it| it.id_scope.outboxes), expected, "{formers:?}");
+    }
 }
 
 #[test]
