@@ -275,11 +275,11 @@ impl OriginCheck<'_> {
         if let Some(Stamp { id, .. }) = stamp.filter(|it| IdOwner::of(it.id.publisher).is_none()) {
             origin.id_scope =
                 self.id_scope(claim, log.and_then(|log| log.outbox), formers.outbox)?;
+
             let inherited = log.map_or(&formers.inherited, |log| &log.inherited);
-            origin
-                .id_scope
-                .outboxes
-                .extend(self.former_stores(publisher, inherited.outboxes_of(id).collect())?);
+            let former: Vec<OutboxTag> = inherited.outboxes_of(id).collect();
+            self.check_former_stores(publisher, &former)?;
+            origin.id_scope.outboxes.extend(former);
         }
         Ok(Some(origin))
     }
@@ -314,24 +314,14 @@ impl OriginCheck<'_> {
         Ok(IdScope { outboxes, is_confined })
     }
 
-    /// Those of the `former` stores of a row for which `node` records it too, since they may still send it. If all are
-    /// another site's, the row is refused like one whose id names its owner: it would be booked once for each.
-    fn former_stores(
-        &self,
-        node: NodeId,
-        mut former: Vec<OutboxTag>,
-    ) -> Result<Vec<OutboxTag>, OriginRefusal> {
+    /// Checks that `node` may record a row under its `former` stores too. Those may still send it, and it would be booked twice.
+    fn check_former_stores(&self, node: NodeId, former: &[OutboxTag]) -> Result<(), OriginRefusal> {
         let grants = self.desired.message_grants();
         let peer = (self.peer)(node);
-        if former.is_empty() || !self.rights.is_hardened() || self.believes(&peer) {
-            return Ok(former);
-        }
-
-        if !former.iter().any(|it| grants.may_serve(self.rights, &peer, *it)) {
-            return Err(OriginRefusal::Id(node));
-        }
-        former.retain(|it| grants.may_record(self.rights, &peer, *it));
-        Ok(former)
+        let is_allowed = !self.rights.is_hardened()
+            || self.believes(&peer)
+            || former.iter().all(|it| grants.may_record(self.rights, &peer, *it));
+        if is_allowed { Ok(()) } else { Err(OriginRefusal::Id(node)) }
     }
 
     /// The grant that covers a message, and the site that it proves.

@@ -289,7 +289,8 @@ fn a_site_records_a_copy_under_its_own_present_and_former_stores_only() {
         (CHAIN, removed, None, vec![removed]),
         (CHAIN, south, None, vec![north]),
         (CHAIN, north, Some(removed), vec![north, removed]),
-        (CHAIN, north, Some(OutboxTag::new("chain/kiosk", "south")), vec![north]),
+        (CHAIN, north, Some(OutboxTag::new("chain/kiosk", "south")), vec![]),
+        (CHAIN, north, Some(OutboxTag::new("chain/kiosk", "")), vec![]),
         (CHAIN, north, Some(south), vec![]),
         (shared.as_str(), south, None, vec![OutboxTag::new("chain/shop", "")]),
     ] {
