@@ -4,7 +4,7 @@
 //! also covers a crash in between, a lost record, and the stores of Wattle 0.3.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use wattle_contracts::consensus::Lineage;
@@ -58,9 +58,7 @@ impl EpochDirectory {
             if instance.site.is_none()
                 && app.and_then(|app| declaration_in(app, instance)).is_none()
             {
-                events.retain(|(writer, event)| {
-                    !matches!(event.kind, StoreEventKind::Ended(_)) || !rights.is_confined(*writer)
-                });
+                drop_foreign_ends(events, rights);
             }
             !events.is_empty()
         });
@@ -175,6 +173,18 @@ impl<'a> Histories<'a> {
         let present = self.events.iter().filter(move |(_, it)| it.incarnation == self.incarnation);
         present.map(|(writer, event)| (*writer, &event.kind))
     }
+}
+
+/// Removes each end whose writer is not central, unless only its own site has recorded lineages.
+fn drop_foreign_ends(events: &mut Vec<(NodeId, StoreEvent)>, rights: &Rights) {
+    let begun = events.iter().filter(|(_, it)| matches!(it.kind, StoreEventKind::Begun(_)));
+    let sites: BTreeSet<_> = begun.map(|(writer, _)| rights.site_of(*writer)).collect();
+
+    events.retain(|(writer, event)| {
+        !matches!(event.kind, StoreEventKind::Ended(_))
+            || !rights.is_confined(*writer)
+            || sites.iter().all(|site| site.as_ref().is_some_and(|it| rights.is_at(*writer, it)))
+    });
 }
 
 /// A node's record with the events `added`, and without those that no longer matter. Forks count only while they are added

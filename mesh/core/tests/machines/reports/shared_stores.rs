@@ -29,16 +29,17 @@ fn a_store_that_was_per_site_gives_the_sites_no_say_once_it_is_the_offices() {
 }
 
 #[test]
-fn only_a_central_node_ends_the_group_of_a_removed_store() {
+fn only_its_own_site_or_a_central_one_ends_the_group_of_a_removed_store() {
     let lineage = Lineage { generation: 0, began: NOW.0, id: 1, parent: None };
     let event = |kind| StoreEvent { instance: books(), incarnation: Incarnation(0), kind };
-    let current_after_end_by = |writer| {
+    let current_after_end = |founder, writer| {
         let mut epochs = EpochDirectory::default();
-        epochs.add(id(OFFICE), event(StoreEventKind::Begun(lineage)));
+        epochs.add(id(founder), event(StoreEventKind::Begun(lineage)));
         epochs.add(id(writer), event(StoreEventKind::Ended(lineage)));
         epochs.confined(&rights(&chain()), |_| None).of(&books(), &Deletions::default()).current()
     };
 
-    assert_eq!(current_after_end_by(LIAR), Some(lineage));
-    assert_eq!(current_after_end_by(OFFICE), None);
+    assert_eq!(current_after_end(OFFICE, LIAR), Some(lineage));
+    assert_eq!(current_after_end(OFFICE, OFFICE), None);
+    assert_eq!(current_after_end(LIAR, LIAR), None);
 }
