@@ -122,6 +122,20 @@ async fn false_claims_to_undeclared_stores_cost_no_data_and_expose_their_sender(
     })
     .await;
 
+    // The claim to an instance at north does not hide that `per` changes, even once no version has the store.
+    mesh.write(
+        "sites.toml",
+        "app = 'chain'\n[provider.notes]\ncontract = 'wasi:keyvalue'\nper = 'cell'",
+    );
+    for number in 0..=AppVersion::EARLIER + 1 {
+        let why = as_admin(mesh, office, "apply sites.toml").await.refused();
+        assert!(why.contains("changing `per`"), "after {number} versions: {why}");
+
+        let other = store.replace("notes", &format!("other-{number}"));
+        mesh.write("other.toml", format!("app = 'chain'\n{other}"));
+        as_admin(mesh, office, "apply other.toml --wait 0").await.ok();
+    }
+
     let said = as_admin(mesh, office, "apply app.toml").await.ok();
     assert!(said.contains("continues with the data"), "{said}");
     assert_eq!(as_admin(mesh, office, "kv get chain/notes tea").await.ok().trim(), "250");

@@ -39,7 +39,7 @@ impl Deployer {
         let was_elected = was_elected || newest.is_some_and(ProviderSpec::is_elected);
 
         let last = declared.cloned().or_else(|| self.last_declaration(store));
-        let homes = self.believed_homes(desired, store, (last.as_ref(), wanted), was_elected);
+        let homes = self.believed_homes(desired, store, (last.as_ref(), wanted), was_elected).await;
         if declared.is_none() && !matches!(group, GroupPlan::Continue(Some(_))) {
             self.check_ignored_claims(desired, store, &homes).await?;
         }
@@ -93,7 +93,7 @@ impl Deployer {
     }
 
     /// The node that may have data of `store`, whose home the app's record has named.
-    async fn data_of(
+    pub(super) async fn data_of(
         &self,
         store: &ComponentId,
         declared: Option<&ProviderSpec>,
@@ -108,7 +108,7 @@ impl Deployer {
             // The last home is then one site's, and its claim tells whether it has data.
             None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => None,
             None => {
-                let found = self.stores.find_home(store, None).await;
+                let found = self.last_home(store, None).await;
                 found.map_err(|report| self.unverified(store, report))?
             }
         };

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, LabelSelector, LocalName, NodeId};
 use wattle_contracts::manifest::{Manifest, ManifestProvider};
 use wattle_contracts::record::ReplicationMode::EachSide;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreDeletion};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
@@ -210,8 +211,8 @@ impl Deployer {
             let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
                 Some(spec) => spec.node.filter(|_| spec.per.is_none()),
-                None => match self.stores.find_home_on(&store, &wanted.on).await {
-                    Ok(last) => last.or_else(|| self.last_recorded_home(&store)),
+                None => match self.last_home(&store, Some(&wanted.on)).await {
+                    Ok(last) => last,
                     Err(_) if matches!(group, GroupPlan::Continue(Some(_))) => None,
                     Err(report) => return Err(self.unverified(&store, report).into()),
                 },
@@ -298,9 +299,14 @@ impl Deployer {
         Ok(plan)
     }
 
-    /// The home of the undeclared `store` in a kept version of its app.
-    fn last_recorded_home(&self, store: &ComponentId) -> Option<NodeId> {
-        self.last_declaration(store).filter(|spec| spec.per.is_none())?.node
+    /// The last home of the undeclared `store`, as a node remembers it or else as a kept version names it. `on` is its next one.
+    pub(super) async fn last_home(
+        &self,
+        store: &ComponentId,
+        on: Option<&LabelSelector>,
+    ) -> Result<Option<NodeId>, DataReport> {
+        let found = self.stores.find_home(store, on).await?;
+        Ok(found.or_else(|| self.last_declaration(store).filter(|spec| spec.per.is_none())?.node))
     }
 
     /// Whether the last `home` of a deleted store lacks the labels of a new group, whose other nodes would refuse it.

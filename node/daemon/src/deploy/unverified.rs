@@ -8,6 +8,7 @@ use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::homes::{DataReport, HomeDirectory};
+use wattle_mesh_core::rights::Rights;
 
 use super::Deployer;
 use super::store_deletion::kept_declarations;
@@ -15,7 +16,7 @@ use super::stores::StoreChangeError;
 
 impl Deployer {
     /// The claims to `store` that count once it is declared as `wanted`, or that counted under its `last`, other `per`.
-    pub(super) fn believed_homes(
+    pub(super) async fn believed_homes(
         &self,
         desired: &DesiredState,
         store: &ComponentId,
@@ -24,10 +25,14 @@ impl Deployer {
     ) -> HomeDirectory {
         let Some(mesh) = self.state.mesh() else { return desired.homes().clone() };
         let rights = mesh.rights();
-        let records = mesh.records();
-        // Without a kept version, nothing tells which `per` the store had.
-        let had_wanted_per = last.is_none_or(|spec| spec.per == wanted.per)
-            || kept_declarations(&records, store).iter().any(|spec| spec.per == wanted.per);
+        let has_wanted_per = |spec: &ProviderSpec| spec.per == wanted.per;
+        let had_wanted_per = match last {
+            Some(last) => {
+                kept_declarations(&mesh.records(), store).iter().chain([last]).any(has_wanted_per)
+            }
+            // Without a kept version, only the data tells which `per` the store had.
+            None => !self.has_disputed_shared_data(desired, store, &rights).await,
+        };
 
         desired.homes().believing(store, |node, instance| {
             let per = instance.site.as_ref().map(|site| &site.label);
@@ -43,6 +48,23 @@ impl Deployer {
         })
     }
 
+    /// Whether a site claims an instance of `store`, although its last home has the data of a shared store.
+    async fn has_disputed_shared_data(
+        &self,
+        desired: &DesiredState,
+        store: &ComponentId,
+        rights: &Rights,
+    ) -> bool {
+        let mut claims: Vec<_> = desired.homes().reports(store).collect();
+        claims.retain(|(instance, _)| instance.site.is_some());
+        if !claims.iter().any(|(_, report)| rights.is_confined(report.reporter)) {
+            return false;
+        }
+
+        let Ok(Some(home)) = self.data_of(store, None).await else { return false };
+        claims.iter().all(|(_, report)| *report != DataReport::own(home))
+    }
+
     /// Refuses if only claims that are not `believed` tell of data of `store`.
     pub(super) async fn check_ignored_claims(
         &self,
@@ -52,7 +74,7 @@ impl Deployer {
     ) -> Result<(), StoreChangeError> {
         let Some((_, report)) = desired.homes().reports(store).next() else { return Ok(()) };
         let is_claimed = believed.reports(store).next().is_some();
-        if is_claimed || matches!(self.stores.find_home(store, None).await, Ok(Some(_))) {
+        if is_claimed || matches!(self.last_home(store, None).await, Ok(Some(_))) {
             return Ok(());
         }
         Err(self.unverified(store, report))

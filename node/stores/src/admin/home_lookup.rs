@@ -11,6 +11,7 @@ use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::placement;
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::earlier_declarations;
 use wattle_node_base::state::{NodeState, homes};
 use wattle_node_base::store_homes::home_in;
 use wattle_node_storage::state::Handoff;
@@ -30,7 +31,7 @@ impl StoreAdmin {
     /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes,
     /// except those of version 0.1. It believes those that may hold the store, or that its next `on` selects. If only
     /// others report data, the error is one of their reports.
-    pub async fn find_home(
+    async fn remembered_home(
         &self,
         store: &ComponentId,
         on: Option<&LabelSelector>,
@@ -76,19 +77,17 @@ impl StoreAdmin {
         Some(homes.collect())
     }
 
-    /// Like [`Self::find_home`], for a store that is about to be declared with `on`.
+    /// The last home of `store`, which is about to be declared with `on`, or else a report on its data that is not believed.
     ///
     /// Each node numbers the copies that it sets aside, so such a name can have several homes, and `on` selects one. Any
     /// other store has one home, and its data elsewhere is outdated.
-    pub async fn find_home_on(
+    pub async fn find_home(
         &self,
         store: &ComponentId,
-        on: &LabelSelector,
+        on: Option<&LabelSelector>,
     ) -> Result<Option<NodeId>, DataReport> {
-        let last = self.find_home(store, Some(on)).await;
-        if Purpose::of(store).is_none() {
-            return last;
-        }
+        let last = self.remembered_home(store, on).await;
+        let Some(on) = on.filter(|_| Purpose::of(store).is_some()) else { return last };
 
         let view = self.state.view().unwrap_or_default();
         let is_selected =
@@ -115,12 +114,26 @@ impl StoreAdmin {
         let is_selected = self.state.with_labels_of(node, |labels| {
             instance.is_used_by(labels) && selectors.into_iter().any(|on| carries(labels, on))
         });
-        // The nodes of a site trust each other, but a shared store is not theirs to place.
-        let is_only_neighbour = instance.site.is_none()
-            && self.state.mesh().map(|mesh| mesh.rights()).is_some_and(|rights| {
-                rights.is_confined(node) && rights.is_at(node, &self.state.cell())
-            });
-        is_selected || (!is_only_neighbour && self.state.may_hold(node, instance))
+        is_selected
+            || (!self.is_only_neighbour(node, instance) && self.state.may_hold(node, instance))
+    }
+
+    /// Whether `node` has no other tie to `instance` than this node's site. The nodes of a site trust each other, but a shared
+    /// store is not theirs to place.
+    fn is_only_neighbour(&self, node: NodeId, instance: &StoreInstance) -> bool {
+        let Some(mesh) = self.state.mesh() else { return false };
+        let rights = mesh.rights();
+        let records = mesh.records();
+        let was_selected = || {
+            let earlier = earlier_declarations(instance, |key| records.get(key));
+            earlier.iter().any(|spec| rights.will_have_say(node, &spec.on))
+        };
+
+        instance.site.is_none()
+            && node != self.state.id()
+            && rights.is_confined(node)
+            && rights.is_at(node, &self.state.cell())
+            && !was_selected()
     }
 
     /// Chooses the home of an empty store, avoiding nodes that hold old data of it. Also returns whether it found
