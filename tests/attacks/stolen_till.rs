@@ -2,6 +2,7 @@
 
 mod announcements;
 mod bundles;
+mod error_texts;
 mod former_homes;
 mod labels;
 mod messages;

@@ -22,6 +22,7 @@ pub mod declare;
 pub mod deployment;
 pub mod desired_state;
 pub mod drain;
+pub mod error_texts;
 pub mod fault_tolerance;
 pub mod following;
 pub mod gossip;

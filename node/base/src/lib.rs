@@ -6,6 +6,7 @@
 pub mod bulk;
 pub mod change_error;
 mod epochs;
+mod error_texts;
 pub mod holds;
 pub mod pace;
 pub mod publishers;

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{LimitSpec, Record, RecordKey, TimerRuns, Version};
+use wattle_mesh_core::error_texts::see_log;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
 use wattle_mesh_net::{Mesh, WallClock};
@@ -234,5 +235,12 @@ async fn call(host: Arc<TimerHost>, firing: Firing) -> Result<(), CallError> {
     let call = async move { actor.handle_timer(context, firing).await };
     let handled = host.executor.run(&component, call).await;
     end_span(span, &handled);
-    handled
+
+    match handled {
+        Err(error) if host.state.withholds_errors() => {
+            tracing::warn!(%timer, %error, "the handler of a timer has failed");
+            Err(CallError::new(error.kind, see_log(&timer.app)))
+        }
+        handled => handled,
+    }
 }

@@ -18,6 +18,7 @@ use wattle_contracts::wire;
 use super::metered::QUIET_LABEL;
 use super::role::ROLE_LABEL;
 use super::transit;
+use crate::error_texts::without_details;
 use crate::line::Transport;
 use crate::statement::{About, Runs, StartFailure};
 
@@ -184,6 +185,15 @@ pub fn shorten_failures<'a>(all: impl Iterator<Item = &'a mut Labels>, max_chars
     for (_, text) in failures {
         if let Some((end, _)) = text.char_indices().nth(each) {
             text.truncate(end);
+        }
+    }
+}
+
+/// Removes the details of the failures in `labels`.
+pub fn withhold_failures(labels: &mut Labels) {
+    for (_, text) in labels.iter_mut().filter(|(key, _)| key.starts_with(FAILS)) {
+        if let Some((declaration, why)) = text.split_once(' ') {
+            *text = format!("{declaration} {}", without_details(why));
         }
     }
 }

@@ -195,6 +195,10 @@ impl<C: Copy + Ord> MeshNode<C> {
                 && self.remote_member(*node).is_none()
                 && (host.is_member(*node) || is_locked_out())
         });
+
+        if self.roles.is_central(&self.config.cell) {
+            nodes.iter_mut().for_each(|node| listing::withhold_failures(&mut node.member.labels));
+        }
         nodes
     }
 

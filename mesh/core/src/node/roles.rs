@@ -49,6 +49,11 @@ impl Roles {
     pub(super) fn decided(&self) -> Option<CellRole> {
         self.decided
     }
+
+    /// Whether `cell` is a central site of a hardened mesh.
+    pub(super) fn is_central(&self, cell: &CellName) -> bool {
+        self.central.as_ref().is_some_and(|central| central.contains(cell))
+    }
 }
 
 impl<C: Copy + Ord> MeshNode<C> {

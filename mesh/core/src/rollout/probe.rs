@@ -5,8 +5,10 @@ use std::fmt;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::LocalName;
+use wattle_contracts::id::{AppName, LocalName};
 use wattle_contracts::record::{App, UpdatePolicy};
+
+use crate::error_texts::see_log;
 
 /// Maximum number of bytes of a response that an error quotes.
 const MAX_QUOTED_BYTES: usize = 120;
@@ -49,6 +51,14 @@ impl ProbeError {
             Self::Request(path, outcome) if !line.is_empty() => {
                 Self::Request(path, format!("{outcome}: {line}"))
             }
+            error => error,
+        }
+    }
+
+    /// Replaces the outcome of a request, which may quote data, with a pointer to the log of `app`.
+    pub fn without_outcome(self, app: &AppName) -> Self {
+        match self {
+            Self::Request(path, _) => Self::Request(path, format!("has failed; {}", see_log(app))),
             error => error,
         }
     }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use tokio::task::spawn_blocking;
 use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
 use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
+use wattle_mesh_core::rollout::ProbeError;
 use wattle_mesh_core::sites;
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
@@ -15,7 +17,7 @@ use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
 use wattle_node_storage::audit::Audit;
-use wattle_runtime::{Actor, ActorConfig};
+use wattle_runtime::{Actor, ActorConfig, HostServices as _, LogLevel};
 
 use super::MAX_INSTANCES_PER_COMPONENT;
 use super::migrations::wait_for_schemas;
@@ -143,13 +145,31 @@ impl Starter {
                         Some(_) => starter.refresher.as_probed(&mesh, &id.app, probed).await,
                         None => probed.await,
                     };
-                    passed.map_err(|why| StartError::Check(schemas.explain(why.to_string())))?;
+                    passed.map_err(|error| {
+                        StartError::Check(schemas.explain(starter.reported_failure(&id, error)))
+                    })?;
                 }
                 Ok(started)
             };
             let outcome = outcome.await;
             Start::Declared { id, request, outcome }
         }
+    }
+
+    /// The text of a failed probe for this node's reports. The app's log gets what they must not quote.
+    fn reported_failure(&self, id: &ComponentId, error: ProbeError) -> String {
+        if !self.state.withholds_errors() {
+            return error.to_string();
+        }
+
+        self.host_services.log(
+            id,
+            TraceContext::default(),
+            LogLevel::Error,
+            "probe",
+            &error.to_string(),
+        );
+        error.without_outcome(&id.app).to_string()
     }
 
     /// Starts the previous version of a component, and retries until that succeeds.

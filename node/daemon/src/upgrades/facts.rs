@@ -126,7 +126,9 @@ impl Upgrader {
         };
         let failure = view.node(self.state.id()).and_then(|own| own.runs.failing.get(id));
         if let Some(failure) = failure.filter(|failure| !is_warning(failure.trouble())) {
-            Some(format!("{id} fails: {}", failure.why))
+            let why =
+                if self.state.withholds_errors() { "see that node's log" } else { &failure.why };
+            Some(format!("{id} fails: {why}"))
         } else if replicas.iter().any(|one| one.storage == *id && !is_sound(&one.status)) {
             Some(format!("its replica of {id} is not in sync"))
         } else if matches!(self.running.statuses().get(id), Some(Status::Starting))

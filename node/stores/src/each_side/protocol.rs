@@ -246,7 +246,13 @@ pub(super) async fn serve(
 
     let packing = request.packing();
     let (response, data) = match request {
-        Request::Status => (Response::Status(replica.status()), Bytes::new()),
+        Request::Status => {
+            let mut status = replica.status();
+            if let Some(status) = &mut status {
+                replica.state.withhold_problem(caller, &replica.instance, &mut status.problem);
+            }
+            (Response::Status(status), Bytes::new())
+        }
         Request::Holding => {
             (Response::Holding(replica.holding().await.map_err(failed)?), Bytes::new())
         }

@@ -76,7 +76,11 @@ impl ReplicaHost {
 
         match request {
             Request::Status(store, site) => {
-                let status = self.local_status(&admitted(store, site)?).await;
+                let instance = admitted(store, site)?;
+                let mut status = self.local_status(&instance).await;
+                if let Some(status) = &mut status {
+                    self.state.withhold_problem(caller, &instance, &mut status.problem);
+                }
                 wire::encode(&status).map(Reply::new).map_err(invalid)
             }
             Request::Mend(store, site, question) => {

@@ -11,6 +11,7 @@ use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlDialect, SqlError, SqlErrorKind};
 use wattle_contracts::record::{Backend, Migrations, StoreInstance, Version};
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::error_texts::see_log;
 use wattle_mesh_core::migrations::{Schema, retry_delay};
 use wattle_mesh_core::restores::{PointCause, Restores};
 use wattle_node_base::restores;
@@ -161,7 +162,7 @@ impl JobTask {
                     // After the undo of its first migration, a shared store has the schema that other sites expect.
                     let serves_other_sites = is_expected && self.instance().site.is_none();
                     JobState::Failed {
-                        why,
+                        why: self.reported_failure(why),
                         is_fresh: is_fresh && !serves_other_sites,
                         is_expected,
                         is_restored: is_expected && self.is_restored(),
@@ -291,6 +292,16 @@ impl JobTask {
         };
         let found = self.host.state.own_instance(store).or_else(declared);
         found.unwrap_or_else(|| StoreInstance { store: store.clone(), site: None })
+    }
+
+    /// The text of a failure for this node's reports. PostgreSQL quotes an invalid value, where SQLite names its column.
+    fn reported_failure(&self, why: String) -> String {
+        let is_server = SqlDialect::of(&self.backend) == Some(SqlDialect::Postgres);
+        if is_server && self.host.state.withholds_errors() {
+            see_log(&self.provider.app)
+        } else {
+            why
+        }
     }
 
     /// Adds a line to the provider's log.

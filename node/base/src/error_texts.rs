@@ -1,0 +1,29 @@
+//! Decides when this node [keeps an error text from other sites](wattle_mesh_core::error_texts).
+
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::error_texts::without_details;
+
+use crate::state::NodeState;
+
+impl NodeState {
+    /// Whether its reports must quote no error of an app: it is at a hub of a hardened mesh, so all sites get them.
+    pub fn withholds_errors(&self) -> bool {
+        self.mesh().is_some_and(|mesh| mesh.rights().is_hardened() && !mesh.view().is_partial)
+    }
+
+    /// Removes the details from the `problem` of a replica, if `reader` may not hold its store in a hardened mesh.
+    pub fn withhold_problem(
+        &self,
+        reader: NodeId,
+        instance: &StoreInstance,
+        problem: &mut Option<String>,
+    ) {
+        if let Some(problem) = problem
+            && self.mesh().is_some_and(|mesh| mesh.rights().is_confined(reader))
+            && !self.may_hold(reader, instance)
+        {
+            *problem = without_details(problem);
+        }
+    }
+}
