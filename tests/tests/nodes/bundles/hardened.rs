@@ -119,7 +119,8 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
             .contains(north.id())
     );
     let logs = ["logs", "chain", "--site", "ship"];
-    assert!(office.verb(logs).await.refused().contains("needs an operator's key"));
+    let said = office.verb(logs).await;
+    assert!(said.code == Some(1) && said.stderr.contains("needs an operator's key"), "{said:#?}");
     at_office(&logs).await.ok();
     at_office(&["bundle", "online", "north"]).await.ok();
     prints("packed", async || bundle(&north, "pack", &stick, &[]).await).await;
