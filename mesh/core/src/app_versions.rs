@@ -2,7 +2,7 @@
 
 mod timeline;
 
-use wattle_contracts::id::AppName;
+use wattle_contracts::id::{AppName, LocalName};
 use wattle_contracts::record::{App, AppVersion, Hlc, Record, RecordKey};
 
 pub use self::timeline::{Earlier, Timeline};
@@ -112,6 +112,17 @@ impl VersionHistory {
         None
     }
 
+    /// Whether it has every version of an app that was first declared after `since`, and none of them has the provider `name`.
+    /// An older app may be from Wattle 0.1, which neither kept nor counted its versions.
+    pub fn has_never_declared(&self, name: &LocalName, since: Hlc) -> bool {
+        let all = || self.earlier.iter().chain(&self.current);
+        all().next().is_some_and(|first| first.declared.at > since)
+            && all().zip(1..).all(|(version, number)| {
+                version.number == number
+                    && app_of(version).is_some_and(|app| !app.providers.contains_key(name))
+            })
+    }
+
     /// The number of the current version; 0 if the app is not declared.
     pub fn number(&self) -> u64 {
         self.current.as_ref().map_or(0, |current| current.number)
@@ -147,7 +158,9 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{Rng as _, SeedableRng as _};
     use wattle_contracts::key::SigningKey;
-    use wattle_contracts::record::{HttpRoute, RecordBody, VersionHealth};
+    use wattle_contracts::record::{
+        HttpRoute, ProviderKind, ProviderSpec, RecordBody, VersionHealth,
+    };
 
     use super::*;
 
@@ -203,6 +216,23 @@ mod tests {
         let removed = sign(RecordKey::App(name()), 900, RecordBody::Tombstone);
         let versions = VersionHistory::new(Some(&removed), ring.values(), std::iter::empty());
         assert_eq!((versions.number(), versions.earlier.last().unwrap().number), (0, 25));
+    }
+
+    #[test]
+    fn only_a_complete_history_shows_that_a_provider_is_new() {
+        let notes: LocalName = "notes".parse().unwrap();
+        let mut app = App::new(name());
+        app.providers.insert(notes.clone(), ProviderSpec::new(ProviderKind::KeyValue));
+        let with_notes = sign(RecordKey::App(name()), 10, RecordBody::of_app(app));
+        let is_new = |earlier: Record, millis| {
+            VersionHistory::new(Some(&shop(20)), [&earlier].into_iter(), std::iter::empty())
+                .has_never_declared(&notes, Hlc { millis, counter: 0 })
+        };
+
+        assert!(is_new(kept(1, &shop(10)), 5));
+        assert!(!is_new(kept(1, &shop(10)), 15));
+        assert!(!is_new(kept(2, &shop(10)), 5));
+        assert!(!is_new(kept(1, &with_notes), 5));
     }
 
     #[test]

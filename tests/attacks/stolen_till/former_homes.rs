@@ -10,7 +10,7 @@ use super::Chain;
 use super::reports::push;
 
 async fn join(mesh: &TestMesh, name: &str, labels: &str) -> TestNode {
-    let invite = mesh.invite(["--labels", labels]).await;
+    let invite = mesh.invite(["--labels", &format!("{labels},name={name}")]).await;
     mesh.node(name).invited(&invite.token).start().await
 }
 
@@ -112,6 +112,7 @@ async fn false_claims_to_undeclared_stores_cost_no_data_and_expose_their_sender(
         (instance("chain/notes", None), HomeRole::Home),
         (instance("chain/notes", Some("cell")), HomeRole::Home),
         (instance("chain/drafts", None), gave),
+        (instance("chain/other-0", None), HomeRole::Home),
     ];
     let claims = HomeClaims { roles: roles.into(), ..HomeClaims::default() };
     let (key, body) = claims.to_record(liar.mesh.node_id());
@@ -122,7 +123,8 @@ async fn false_claims_to_undeclared_stores_cost_no_data_and_expose_their_sender(
     })
     .await;
 
-    // The claim to an instance at north does not hide that `per` changes, even once no version has the store.
+    // The claim to an instance at north does not hide that `per` changes, even once no version has the store. The
+    // claim to `other-0` is ignored, since the history is still complete then.
     mesh.write(
         "sites.toml",
         "app = 'chain'\n[provider.notes]\ncontract = 'wasi:keyvalue'\nper = 'cell'",
@@ -133,7 +135,8 @@ async fn false_claims_to_undeclared_stores_cost_no_data_and_expose_their_sender(
 
         let other = store.replace("notes", &format!("other-{number}"));
         mesh.write("other.toml", format!("app = 'chain'\n{other}"));
-        as_admin(mesh, office, "apply other.toml --wait 0").await.ok();
+        let said = as_admin(mesh, office, "apply other.toml --wait 0").await.ok();
+        assert_eq!(said.contains("reports data of it"), number == 0, "{said}");
     }
 
     let said = as_admin(mesh, office, "apply app.toml").await.ok();

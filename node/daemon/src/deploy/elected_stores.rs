@@ -41,7 +41,7 @@ impl Deployer {
         let last = declared.cloned().or_else(|| self.last_declaration(store));
         let homes = self.believed_homes(desired, store, (last.as_ref(), wanted), was_elected).await;
         if declared.is_none() && !matches!(group, GroupPlan::Continue(Some(_))) {
-            self.check_ignored_claims(desired, store, &homes).await?;
+            self.check_ignored_claims(desired, store, &homes, notes).await?;
         }
 
         let holders = homes.possible_holders(store);
@@ -52,7 +52,7 @@ impl Deployer {
             let stranded = match other.first() {
                 Some((_, node)) => Some(*node),
                 None if wanted.per.is_some() && !was_elected => {
-                    self.data_of(store, declared).await?
+                    self.data_of(store, declared, notes).await?
                 }
                 None => None,
             };
@@ -97,6 +97,7 @@ impl Deployer {
         &self,
         store: &ComponentId,
         declared: Option<&ProviderSpec>,
+        notes: &mut Notes,
     ) -> Result<Option<NodeId>, StoreChangeError> {
         let app = RecordKey::App(store.app.clone());
         let Some(mesh) = self.state.mesh().filter(|mesh| mesh.records().get(&app).is_some()) else {
@@ -107,10 +108,7 @@ impl Deployer {
             Some(spec) => spec.node,
             // The last home is then one site's, and its claim tells whether it has data.
             None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => None,
-            None => {
-                let found = self.last_home(store, None).await;
-                found.map_err(|report| self.unverified(store, report))?
-            }
+            None => self.last_home(store, None, notes).await?,
         };
         let Some(home) = home.map(|home| mesh.present(home)) else { return Ok(None) };
 

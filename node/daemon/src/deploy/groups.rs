@@ -65,10 +65,10 @@ impl Deployer {
         let found = self.stores.find_replicas(store, per, &selectors, &wanted.on).await;
         if declared.is_none() && per.is_none() && found.holders.is_empty() {
             if let Some(node) = found.unverified.first() {
-                return Err(self.unverified(store, DataReport::own(*node)));
+                self.check_report(store, DataReport::own(*node), notes)?;
             }
             if let Some(instance) = recorded.first().filter(|_| !was_group)
-                && !self.has_believed_lineage(instance, wanted)?
+                && !self.has_believed_lineage(instance, wanted, notes)?
             {
                 return Ok(GroupPlan::Absent);
             }

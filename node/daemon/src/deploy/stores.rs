@@ -9,7 +9,6 @@ use wattle_contracts::record::ReplicationMode::EachSide;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreDeletion};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::homes::DataReport;
 use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
@@ -67,7 +66,7 @@ pub(crate) enum StoreChangeError {
     #[error(
         "changing `per` of store `{store}` would leave its data behind, for example on node {home}, so nothing was \
          changed; to continue with empty stores: {command} --new-stores. The data stays on its nodes, and `wattle store \
-         assign` can then put it to use"
+         assign` can then put it to use. A site that has had its own instance before continues with that"
     )]
     SitesChanged { store: ComponentId, home: String, command: String },
     /// The replicas of a store can't be converted.
@@ -211,10 +210,9 @@ impl Deployer {
             let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
                 Some(spec) => spec.node.filter(|_| spec.per.is_none()),
-                None => match self.last_home(&store, Some(&wanted.on)).await {
-                    Ok(last) => last,
+                None => match self.last_home(&store, Some(&wanted.on), notes).await {
                     Err(_) if matches!(group, GroupPlan::Continue(Some(_))) => None,
-                    Err(report) => return Err(self.unverified(&store, report).into()),
+                    last => last?,
                 },
             };
             let last = last.or(elected);
@@ -304,8 +302,11 @@ impl Deployer {
         &self,
         store: &ComponentId,
         on: Option<&LabelSelector>,
-    ) -> Result<Option<NodeId>, DataReport> {
-        let found = self.stores.find_home(store, on).await?;
+        notes: &mut Notes,
+    ) -> Result<Option<NodeId>, StoreChangeError> {
+        let found = self.stores.find_home(store, on).await;
+        let found =
+            found.or_else(|report| self.check_report(store, report, notes).map(|()| None))?;
         Ok(found.or_else(|| self.last_declaration(store).filter(|spec| spec.per.is_none())?.node))
     }
 

@@ -1,14 +1,19 @@
 //! The reports on an undeclared store by nodes that have no say in it, in a hardened mesh.
 //!
 //! Believing one could hand the store to a thief, so a plan leaves them out. Ignoring one could start the store empty, so a
-//! plan that knows of no other data is refused.
+//! plan that knows of no other data is refused, unless the records show that the store is new.
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::ManifestProvider;
-use wattle_contracts::record::{ProviderSpec, StoreInstance};
+use wattle_contracts::record::{
+    Hardening, ProviderSpec, Record, RecordBody, RecordKey, Revoked, StoreInstance,
+};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::homes::{DataReport, HomeDirectory};
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_net::RecordSnapshot;
+use wattle_node_base::change_error::Notes;
+use wattle_node_stores::asides::Purpose;
 
 use super::Deployer;
 use super::store_deletion::kept_declarations;
@@ -61,7 +66,9 @@ impl Deployer {
             return false;
         }
 
-        let Ok(Some(home)) = self.data_of(store, None).await else { return false };
+        let Ok(Some(home)) = self.data_of(store, None, &mut Notes::new()).await else {
+            return false;
+        };
         claims.iter().all(|(_, report)| *report != DataReport::own(home))
     }
 
@@ -71,13 +78,15 @@ impl Deployer {
         desired: &DesiredState,
         store: &ComponentId,
         believed: &HomeDirectory,
+        notes: &mut Notes,
     ) -> Result<(), StoreChangeError> {
         let Some((_, report)) = desired.homes().reports(store).next() else { return Ok(()) };
         let is_claimed = believed.reports(store).next().is_some();
-        if is_claimed || matches!(self.last_home(store, None).await, Ok(Some(_))) {
+        if is_claimed || matches!(self.last_home(store, None, &mut Notes::new()).await, Ok(Some(_)))
+        {
             return Ok(());
         }
-        Err(self.unverified(store, report))
+        self.check_report(store, report, notes)
     }
 
     /// Whether a node with a say has recorded a lineage of the shared store `instance`. Refuses if only other members have.
@@ -85,6 +94,7 @@ impl Deployer {
         &self,
         instance: &StoreInstance,
         wanted: &ManifestProvider,
+        notes: &mut Notes,
     ) -> Result<bool, StoreChangeError> {
         let Some(rights) = self.state.mesh().map(|mesh| mesh.rights()) else { return Ok(true) };
         let desired = self.state.desired();
@@ -95,19 +105,59 @@ impl Deployer {
             return Ok(true);
         }
 
-        match writers.into_iter().find(|node| !self.state.is_gone(*node)) {
-            Some(node) => Err(self.unverified(&instance.store, DataReport::own(node))),
-            None => Ok(false),
+        if let Some(node) = writers.into_iter().find(|node| !self.state.is_gone(*node)) {
+            self.check_report(&instance.store, DataReport::own(node), notes)?;
         }
+        Ok(false)
     }
 
-    /// The refusal that leaves `report` to the operator.
-    pub(super) fn unverified(&self, store: &ComponentId, report: DataReport) -> StoreChangeError {
-        StoreChangeError::UnverifiedData {
-            store: store.clone(),
-            reporter: report.reporter,
-            name: self.name_of(report.reporter),
-            holder: self.name_of(report.holder),
+    /// Ignores `report` with a note if the store is new. Otherwise it refuses, and so leaves the report to the operator.
+    pub(super) fn check_report(
+        &self,
+        store: &ComponentId,
+        report: DataReport,
+        notes: &mut Notes,
+    ) -> Result<(), StoreChangeError> {
+        let DataReport { reporter, holder } = report;
+        let name = self.name_of(reporter);
+        let holder = self.name_of(holder);
+        if !self.state.mesh().is_some_and(|mesh| is_new(&mesh.records(), store)) {
+            return Err(StoreChangeError::UnverifiedData {
+                store: store.clone(),
+                reporter,
+                name,
+                holder,
+            });
         }
+
+        let note = format!(
+            "store `{store}` starts empty, since no version of its app had it. Node {name} reports data of it on node \
+             {holder}; if that can't be true, see: wattle help stolen-key"
+        );
+        if !notes.contains(&note) {
+            notes.push(note);
+        }
+        Ok(())
     }
+}
+
+/// Whether the records of a hardened mesh show that `store` has never existed.
+fn is_new(records: &RecordSnapshot, store: &ComponentId) -> bool {
+    let Some(hardening) = records.get(&Hardening::key()) else { return false };
+    let key = RecordKey::App(store.app.clone());
+    let mut lost = records.lost(&key).filter_map(Record::app);
+    let is_in_no_version = records.get(&key).is_none()
+        || records.versions(&store.app).has_never_declared(&store.name, hardening.version.at);
+
+    // Data that a node has set aside has a name without any declaration.
+    Purpose::of(store).is_none()
+        && is_in_no_version
+        && !lost.any(|app| app.providers.contains_key(&store.name))
+        && !records.iter().any(drops_declarations)
+}
+
+/// Whether `record` revokes an operator with `--keep-nothing`, which leaves no trace of their apps.
+fn drops_declarations(record: &Record) -> bool {
+    matches!(record.key, RecordKey::Revocation(Revoked::Operator(_) | Revoked::Admin(_)))
+        && matches!(&record.body, RecordBody::Revocation(it) if it.retained.is_empty())
 }
