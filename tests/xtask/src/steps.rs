@@ -7,6 +7,9 @@ use anyhow::{Result, ensure};
 
 use crate::processor_time;
 
+/// Maximum number of lines of a failed test that the summary repeats.
+const MAX_PANIC_LINES: usize = 10;
+
 /// The result and the times of a test program or another step.
 pub(crate) struct Outcome {
     name: String,
@@ -14,6 +17,8 @@ pub(crate) struct Outcome {
     /// The processor time of the programs that it ran.
     processor: Duration,
     tests: TestCounts,
+    /// The first lines of each panic in its output.
+    panics: Vec<String>,
     result: Result<()>,
 }
 
@@ -23,7 +28,14 @@ impl Outcome {
         let begun = Instant::now();
         let (result, processor) = processor_time::of(step);
         let tests = TestCounts::default();
-        Self { name: name.into(), took: begun.elapsed(), processor, tests, result }
+        Self {
+            name: name.into(),
+            took: begun.elapsed(),
+            processor,
+            tests,
+            panics: Vec::new(),
+            result,
+        }
     }
 
     /// Runs and times a `step` whose value later steps need.
@@ -33,9 +45,9 @@ impl Outcome {
         (value, outcome)
     }
 
-    /// Adds the numbers of tests from the `output` of a test program.
+    /// Adds the numbers of tests and the panics from the `output` of a test program.
     pub(crate) fn with_tests(self, output: &str) -> Self {
-        Self { tests: TestCounts::of(output), ..self }
+        Self { tests: TestCounts::of(output), panics: panics_in(output), ..self }
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -65,6 +77,15 @@ impl TestCounts {
     }
 }
 
+/// The first lines of each panic in the `output` of a test program.
+fn panics_in(output: &str) -> Vec<String> {
+    let panics = output.split("\nthread ").skip(1).map(|text| {
+        let lines = text.lines().take_while(|line| !line.is_empty() && !line.starts_with("---"));
+        Vec::from_iter(lines.take(MAX_PANIC_LINES)).join("\n")
+    });
+    panics.filter(|text| text.contains(" panicked at ")).collect()
+}
+
 /// Lists the steps with their times, and returns an error that names the failed ones.
 pub(crate) fn conclude(mut outcomes: Vec<Outcome>) -> Result<()> {
     outcomes.sort_by_key(|outcome| Reverse(outcome.processor));
@@ -82,6 +103,11 @@ pub(crate) fn conclude(mut outcomes: Vec<Outcome>) -> Result<()> {
     let filtered = sum(|it| it.filtered);
     if filtered > 0 {
         println!("{filtered} more run with `cargo xtask test --all`");
+    }
+
+    // The full output is thousands of lines above, where a truncated log has lost it.
+    for panic in outcomes.iter().filter(|it| it.has_failed()).flat_map(|it| &it.panics) {
+        println!("\n{panic}");
     }
 
     let failure = |Outcome { name, result, .. }| Some(format!("{name}: {:#}", result.err()?));
@@ -102,6 +128,12 @@ mod tests {
                       test result: FAILED. 12 passed; 3 failed; 1 ignored; 0 measured; 40 filtered out; finished in 9s\n";
         assert_eq!(TestCounts::of(output), TestCounts { passed: 12, failed: 3, filtered: 40 });
         assert_eq!(TestCounts::of("it crashed"), TestCounts::default());
+    }
+
+    #[test]
+    fn a_panic_is_repeated_without_the_logs_that_follow_it() {
+        let output = "---- sale stdout ----\n\nthread 'sale' panicked at a.rs:1:\nno receipt\n--- the end of till.log\nready\n";
+        assert_eq!(panics_in(output), ["'sale' panicked at a.rs:1:\nno receipt"]);
     }
 
     #[test]
