@@ -6,7 +6,7 @@ mod signed;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 use wattle_contracts::credential::Credential;
@@ -154,7 +154,9 @@ async fn replace(
 ) -> Result<(Labels, Vec<Record>)> {
     let nodes: NodesReply = client.get("/v1/nodes").await?;
     ensure!(nodes.mesh == authority.mesh().to_string(), "the running node belongs to another mesh");
-    let node = replacement::find(&nodes, old)?;
+    let node = replacement::find(&nodes, old).map_err(|error| {
+        anyhow!("{error}. For a node that is revoked already, use --labels instead of --replaces")
+    })?;
     // The new node checks it again, at the site.
     ensure!(
         !node.is_self && node.status != MemberStatus::Alive,
