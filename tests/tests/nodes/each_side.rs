@@ -178,6 +178,33 @@ async fn an_old_backup_is_set_aside_if_its_store_was_deleted_and_declared_again(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_store_with_replicas_gets_another_per_only_once_it_is_deleted() {
+    let mesh = TestMesh::new().await;
+    let a = mesh.node("a").label("cell", "hq").start().await;
+
+    for mode in ["each-side", "majority"] {
+        let store =
+            format!("contract = 'wasi:keyvalue'\nreplicas = 1\nduring_partition = '{mode}'");
+        let shared = format!("app = '{mode}'\n[provider.counts]\n{store}");
+        let per_site = mesh.write("sites.toml", format!("{shared}\nper = 'cell'"));
+        a.apply(&mesh.write("app.toml", shared)).await.ok();
+        mesh.run(&a, &format!("kv put {mode}/counts tea 250")).await.ok();
+        a.verb(["rm", mode]).await.ok();
+
+        let why = a.apply(&per_site).await.refused();
+        assert!(why.contains(&format!("wattle store rm {mode}/counts")), "{why}");
+
+        eventually("the store is deleted", PATIENCE, async || {
+            let deleted = mesh.run(&a, &format!("store rm {mode}/counts --yes")).await;
+            holds(deleted.code == Some(0), deleted.stderr)
+        })
+        .await;
+        a.apply(&per_site).await.ok();
+        mesh.run(&a, &format!("kv put {mode}/counts tea 300")).await.ok();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_while_on_changed_hands_over_its_writes() {
     let mesh = TestMesh::new().await;
     let nodes = ["office", "till"].map(|name| mesh.node(name).label("role", name).http());

@@ -9,10 +9,12 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode, VersionHealth};
 use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::View;
+use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
 use wattle_node_stores::admin::find_switched;
 
 use super::Deployer;
+use super::store_deletion::{is_deletion_due, kept_declarations};
 use super::stores::{HomeStatus, StoreChangeError};
 
 /// Maximum number of nodes that are asked for a replica of an undeclared store.
@@ -67,6 +69,40 @@ impl Deployer {
         let lacks =
             wanted.replication.iter().flat_map(|one| replica_shortfalls(one, place, &nodes));
         Ok(lacks.map(|why| format!("store `{store}` {why}")).collect())
+    }
+
+    /// Checks that the removed `store` does not return with a new `per` while its replicas may have data.
+    pub(super) async fn check_per_of_removed(
+        &self,
+        store: &ComponentId,
+        wanted: &ManifestProvider,
+        request: &ApplyRequest,
+        notes: &mut Notes,
+    ) -> Result<(), StoreChangeError> {
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        let last = self.last_declaration(store);
+        let Some(last) = last.filter(|it| it.replication.is_some() && it.per != wanted.per) else {
+            return Ok(());
+        };
+
+        let records = mesh.records();
+        let view = mesh.view();
+        let eligible = view.nodes.values().filter(|node| carries(&node.about.labels, &last.on));
+        let asked = eligible.map(|node| self.stores.may_have_data(node.id, store));
+        if !is_deletion_due(&records, store, None) || !join_all(asked).await.contains(&true) {
+            return Ok(());
+        }
+
+        // A return to an earlier `per` is the way back to the data of that time.
+        let had_per = kept_declarations(&records, store).iter().any(|it| it.per == wanted.per);
+        if !had_per && !request.new_stores {
+            return Err(StoreChangeError::Replicated { store: store.clone(), setting: "`per`" });
+        }
+
+        notes.push(format!(
+            "store `{store}` last had replicas with another `per`, whose data is not moved; see: wattle store ls"
+        ));
+        Ok(())
     }
 
     /// Whether `store` got its replicas from an update that has not succeeded. The last good manifest must still apply.

@@ -46,7 +46,7 @@ impl Deployer {
         let deletion = desired.deletions().next(store, site);
         let deletion =
             deletion.ok_or_else(|| StoreChangeError::NameUsedUp { store: store.clone() })?;
-        let is_due = is_due(&mesh.records(), &deletion);
+        let is_due = is_deletion_due(&mesh.records(), &deletion.store, deletion.site.as_ref());
         if !request.is_dry_run {
             let (key, body) = deletion.to_record();
             self.put(signer, key, body).await?;
@@ -159,12 +159,15 @@ pub(super) fn kept_declarations(
 }
 
 /// Whether a kept version of the app has the store, and no such deletion follows the app's last change.
-fn is_due(records: &RecordSnapshot, deletion: &StoreDeletion) -> bool {
-    let store = &deletion.store;
+pub(super) fn is_deletion_due(
+    records: &RecordSnapshot,
+    store: &ComponentId,
+    site: Option<&StoreSite>,
+) -> bool {
     let changed = records.get(&RecordKey::App(store.app.clone())).map(|record| record.version);
     let later = records.iter().filter(|record| Some(record.version) > changed);
     let is_recorded = later.filter_map(|record| StoreDeletion::of(&record.key)).any(|known| {
-        known.store == *store && (known.site.is_none() || known.site == deletion.site)
+        known.store == *store && (known.site.is_none() || known.site.as_ref() == site)
     });
     !is_recorded && kept_declarations(records, store).iter().any(|spec| spec.kind.is_stateful())
 }

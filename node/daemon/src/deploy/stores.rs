@@ -65,15 +65,16 @@ pub(crate) enum StoreChangeError {
     /// Another `per` makes other stores of the same name.
     #[error(
         "changing `per` of store `{store}` would leave its data behind, for example on node {home}, so nothing was \
-         changed; to continue with empty stores: {command} --new-stores. The data stays on its nodes, and `wattle store \
-         assign` can then put it to use. A site that has had its own instance before continues with that"
+         changed; to continue with empty stores: {command} --new-stores. The data stays on its nodes, where `wattle store \
+         assign` puts it to use if `on` selects them; add --at-once if a probe needs that first. A site that has had its own \
+         instance before continues with that"
     )]
     SitesChanged { store: ComponentId, home: String, command: String },
     /// The replicas of a store can't be converted.
     #[error(
-        "{setting} of the replicated store `{store}` can't change, so nothing was changed: declare a store with another \
-         name, and move the data with `wattle store backup` and `wattle store restore`. To reuse the name, remove the \
-         store from the app, and delete its data: wattle store rm {store}"
+        "{setting} of the replicated store `{store}` can't change, so nothing was changed: keep or declare it as it \
+         was, add a store with another name, and move the data with `wattle store backup` and `wattle store restore`. To \
+         reuse the name, remove the store from the app, and delete its data: wattle store rm {store}"
     )]
     Replicated { store: ComponentId, setting: &'static str },
     /// No node has a replica of a removed store any more.
@@ -94,7 +95,7 @@ pub(crate) enum StoreChangeError {
     /// No node that has the data of an each-side store would be allowed to pass it on.
     #[error(
         "`on` of store `{store}` would select none of the nodes that have its data{site}, so nothing was changed: first \
-         select both those and the new nodes, and wait until a new one has a replica"
+         select both those and the new nodes, with enough `replicas`, and wait until a new one has a replica"
     )]
     LeavesData { store: ComponentId, site: String },
     /// The replicas would have outdated data.
@@ -157,6 +158,9 @@ impl Deployer {
             let store = ComponentId::new(manifest.app.clone(), name.clone());
             let declared = before.and_then(|app| app.providers.get(name));
             let declared = declared.filter(|spec| spec.node.is_some() || spec.kind.is_stateful());
+            if declared.is_none() {
+                self.check_per_of_removed(&store, wanted, request, notes).await?;
+            }
             notes.extend(self.check_replication(&store, (declared, wanted)).await?);
 
             let must_pin = !signs_0_4 && wanted.replication.is_none();
