@@ -276,7 +276,14 @@ async fn a_hardened_mesh_sends_no_call_through_a_third_site_unless_that_is_centr
     };
 
     call_with_central("west").await.unwrap();
+
+    // The caller refuses the route at once, and forgets it a moment later.
     let error = call_with_central("south").await.unwrap_err();
-    assert!(error.message.contains("no central site relays"), "{error}");
+    let reasons = ["no central site relays", "there is no connection"];
+    assert!(reasons.iter().any(|reason| error.message.contains(reason)), "{error}");
+
+    until(&caller, "the route is gone", |view| !is_relayed(view)).await;
+    let error = caller.call(to, header("echo"), Bytes::new(), None).await.unwrap_err();
+    assert!(error.message.contains("the call was not begun"), "{error}");
     assert_eq!(middle.metrics().calls_relayed, 1);
 }
