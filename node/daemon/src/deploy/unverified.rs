@@ -153,11 +153,16 @@ fn is_new(records: &RecordSnapshot, store: &ComponentId) -> bool {
     Purpose::of(store).is_none()
         && is_in_no_version
         && !lost.any(|app| app.providers.contains_key(&store.name))
-        && !records.iter().any(drops_declarations)
+        && !records.iter().any(may_drop_apps)
 }
 
-/// Whether `record` revokes an operator with `--keep-nothing`, which leaves no trace of their apps.
-fn drops_declarations(record: &Record) -> bool {
-    matches!(record.key, RecordKey::Revocation(Revoked::Operator(_) | Revoked::Admin(_)))
-        && matches!(&record.body, RecordBody::Revocation(it) if it.retained.is_empty())
+/// Whether `record` may be a revocation with `--keep-nothing`, which leaves no trace of an operator's apps.
+fn may_drop_apps(record: &Record) -> bool {
+    let RecordBody::Revocation(revocation) = &record.body else { return false };
+    match record.key {
+        // An admin's hardening is retained in any case.
+        RecordKey::Revocation(Revoked::Admin(_)) => true,
+        RecordKey::Revocation(Revoked::Operator(_)) => revocation.retained.is_empty(),
+        _ => false,
+    }
 }
