@@ -81,6 +81,7 @@ struct StepReply {
 
 /// The demand that a backup is written as a whole or not at all.
 #[derive(Clone, Copy)]
+#[cfg_attr(not(feature = "sqlite"), expect(dead_code, reason = "only imports want it"))]
 pub(super) enum Atomicity<'a> {
     Unwanted,
     IfPossible,
@@ -215,6 +216,7 @@ impl Restore {
     }
 
     /// Restores the store for an import, and returns the outcome as JSON.
+    #[cfg(feature = "sqlite")]
     pub(super) async fn import(&self, atomicity: Atomicity<'_>) -> Result<Value> {
         Ok(self.load(false, note_other_store, atomicity).await?.0)
     }
