@@ -64,11 +64,14 @@ impl Store {
     }
 
     /// The app with this outbox, as its node reads it.
-    fn declare(self) -> Declared {
+    fn declare(self, hardening: Option<&Record>) -> Declared {
         let name = self.id().name;
         let mut app = without_subscriptions();
         let mut spec = app.providers[&SHARED.id().name].clone();
         spec.per = (!self.1.is_empty()).then(|| "cell".into());
+        // Any site could otherwise have written the ids of its former stores.
+        spec.writers =
+            self.1.is_empty().then(|| Labels::from([("cell".into(), "hq".into())]).into());
         app.providers.insert(name.clone(), spec);
         app.providers.values_mut().find(|it| it.outbox.is_some()).unwrap().outbox = Some(name);
         app.subscriptions.push(SubscriptionSpec {
@@ -83,7 +86,8 @@ impl Store {
         let subscriptions = Subscriptions::with_offline_sites(&[&app], Default::default());
         let record = sign(RecordKey::App(app.name.clone()), RecordBody::of_app(app));
         let labels: Labels = [("cell".into(), self.1.into())].into();
-        let desired = DesiredState::with_updates([&record], &labels, |_| None);
+        let desired =
+            DesiredState::with_updates([&record].into_iter().chain(hardening), &labels, |_| None);
         Declared { desired, subscriptions, sites: SiteDirectory::default() }
     }
 
@@ -110,7 +114,7 @@ impl Office {
 
     /// Runs a log on `database` in `store`. It must deliver all rows, and find no gap.
     fn drain(&mut self, store: Store, database: &Database) {
-        let declared = &store.declare();
+        let declared = &store.declare(self.hardening().as_ref());
         let view =
             View { me: RECEIVER, declared, is_connected: true, is_on_ship: false, older: None };
         let epochs = &EpochDirectory::default();
@@ -153,9 +157,13 @@ impl Office {
         );
     }
 
+    fn hardening(&self) -> Option<Record> {
+        let settings = Hardening::new(["hq".parse().unwrap()]);
+        self.is_hardened.then(|| sign(Hardening::key(), settings.to_body()))
+    }
+
     fn rights(&self) -> Rights {
-        let hardening = sign(Hardening::key(), Hardening::new(["hq".parse().unwrap()]).to_body());
-        let records = Vec::from_iter(self.is_hardened.then_some(hardening));
+        let records = Vec::from_iter(self.hardening());
         Rights::of(
             MeshId::from_bytes(authority().public()),
             KeyRotationChain::default(),

@@ -386,6 +386,66 @@ async fn a_message_whose_grant_is_gone_waits_at_its_sender_until_that_returns() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_in_an_outbox_of_the_office_cannot_use_up_the_ids_of_a_shop() {
+    const EVENTS: &str = r#"
+[provider.events]
+contract = "wattle:messaging"
+subjects = ["prices.changed"]
+outbox = "journal"
+
+[provider.journal]
+contract = "wattle:sql"
+on = { cell = "hq" }
+"#;
+    let chain = &Chain::start().await;
+    let Chain { office, south, .. } = chain;
+    let open = APP.to_owned() + EVENTS;
+    apply(chain, &open).await.ok();
+    run(chain, office, "chain/office", "CREATE TABLE IF NOT EXISTS seen (what text)", "ok(").await;
+
+    let sell = async |what: &str| {
+        run(chain, south, "chain/till", &format!("send hq sales.south {}", note(what)), "ok(").await
+    };
+    sell("first").await;
+    has_seen(chain, "first@south").await;
+    let writers =
+        "SELECT writer FROM wattle_outbox UNION SELECT writer FROM wattle_outbox_retained";
+    let writer = eventually("the shop's log has its tables", PATIENCE, async || {
+        let rows = chain.as_admin(south, &["sql", "chain/shop", "--csv", writers]).await;
+        rows.stdout.lines().nth(1).map(str::to_owned).ok_or(format!("{rows:?}"))
+    })
+    .await;
+
+    // The journal has no `writers`, so a till with a link to it could run the same statements.
+    let insert = async |writer: &str, sequence: u64, what: &str| {
+        let body = note(what).replace('\'', "''");
+        let script = format!(
+            "CREATE TABLE IF NOT EXISTS wattle_outbox (position integer PRIMARY KEY AUTOINCREMENT, writer text, \
+               sequence integer, provider text, site text, subject text, body blob, UNIQUE (writer, sequence)); \
+             INSERT INTO wattle_outbox VALUES (NULL, '{writer}', {sequence}, 'events', 'cell=south', 'prices.changed', \
+               CAST('{body}' AS blob))"
+        );
+        chain.as_admin(office, &["sql", "chain/journal", &script]).await.ok();
+    };
+    prints(chain, office, &["sql", "chain/journal", "SELECT 'ready'"], "ready").await;
+    insert("import", 1, "unproven").await;
+    has_seen(chain, "first@south unproven@").await;
+
+    insert(&writer, 2, "forged").await;
+    prints(chain, office, &["outbox"], "its id belongs to another store").await;
+
+    // With `writers`, a row proves its site again. The one that was forged before stays refused.
+    apply(chain, &(open + "writers = { cell = \"hq\" }\n")).await.ok();
+    sell("second").await;
+    has_seen(chain, "first@south unproven@ second@south").await;
+
+    let withdraw = "DELETE FROM wattle_outbox WHERE sequence = 2 RETURNING 'withdrawn'";
+    prints(chain, office, &["sql", "chain/journal", withdraw], "withdrawn").await;
+    insert("import", 2, "proven").await;
+    has_seen(chain, "first@south unproven@ second@south proven@south").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_broker_of_a_site_still_exchanges_messages_with_the_office() {
     if !programs("the_broker_of_a_site_still_exchanges_messages_with_the_office", &["nats-server"])
     {

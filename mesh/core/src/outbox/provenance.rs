@@ -5,7 +5,8 @@
 //! of that app with a grant for the subject. Nothing in a message says that an operator has published it, so that is no way around.
 //!
 //! A hardened mesh checks every message, and believes its central nodes. Any other mesh checks only subjects that are private or
-//! bound to a site.
+//! bound to a site. An honest node can still send forged rows, from an outbox that other sites may write. So such an outbox proves
+//! no other site, and must not use the ids of another store.
 //!
 //! A refused message stays with its sender, which tries again: the receiver may only lack a record.
 
@@ -119,6 +120,12 @@ pub enum OriginRefusal {
         .0.short()
     )]
     Id(NodeId),
+    /// Its outbox is shared, and its id could make the messages of another store look like duplicates.
+    #[error(
+        "its outbox is shared, and its id belongs to another store. Drop it, unless that store is no outbox any more and \
+         its data has moved here: then give this outbox `writers` at central sites only (rule: writers)"
+    )]
+    BorrowedId,
 }
 
 /// The receiver's knowledge.
@@ -272,12 +279,27 @@ impl OriginCheck<'_> {
             to: delivery.group.site.as_ref(),
         };
         let mut origin = self.verify(claim)?;
-        if let Some(Stamp { id, .. }) = stamp.filter(|it| IdOwner::of(it.id.publisher).is_none()) {
-            origin.id_scope =
-                self.id_scope(claim, log.and_then(|log| log.outbox), formers.outbox)?;
+        let Some(Stamp { id, .. }) = stamp else { return Ok(Some(origin)) };
 
-            let inherited = log.map_or(&formers.inherited, |log| &log.inherited);
-            let former: Vec<OutboxTag> = inherited.outboxes_of(id).collect();
+        let named = log.and_then(|log| log.outbox);
+        let owner = IdOwner::of(id.publisher);
+        let inherited = log.map_or(&formers.inherited, |log| &log.inherited);
+        let former: Vec<OutboxTag> = inherited.outboxes_of(id).collect();
+
+        // An honest node sends whatever its outbox has, so believing it is not enough.
+        if let Some(outbox) = named.or(formers.outbox).filter(|_| self.rights.is_hardened()) {
+            let grants = self.desired.message_grants();
+            let mut owners = former.iter().copied().map(IdOwner::Store).chain(owner);
+            if !owners.all(|owner| grants.may_use_ids(outbox, owner)) {
+                return Err(OriginRefusal::BorrowedId);
+            }
+            if grants.is_exposed(outbox) {
+                origin.site.take_if(|site| !(self.peer)(publisher).is_at(site));
+            }
+        }
+
+        if owner.is_none() {
+            origin.id_scope = self.id_scope(claim, named, formers.outbox)?;
             self.check_former_stores(publisher, &former)?;
             origin.id_scope.outboxes.extend(former);
         }

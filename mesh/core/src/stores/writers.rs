@@ -31,6 +31,11 @@ impl<'a> Writers<'a> {
         self.0.is_none_or(|writers| writers.matches(labels))
     }
 
+    /// Whether they are all at central sites.
+    pub(crate) fn are_central(self, hardening: &Hardening) -> bool {
+        self.0.is_some_and(|writers| selects_only_central(writers, hardening))
+    }
+
     /// Checks that a node with `labels` may change the store.
     pub fn check(self, labels: &Labels) -> Result<(), Denial> {
         match self.0.filter(|writers| !writers.matches(labels)) {
@@ -79,10 +84,14 @@ pub fn is_open_to_sites(app: &App, name: &LocalName, hardening: &Hardening) -> b
         return false;
     };
 
-    let is_central = |site: &String| hardening.central.iter().any(|one| one.as_str() == site);
     let tiebreaker = spec.replication.as_ref().and_then(|it| it.tiebreaker.as_ref());
     let links = app.links.iter().filter(|link| link.to == *name);
     let callers = links.filter_map(|link| Some(&app.components.get(&link.from)?.on));
     let mut selectors = callers.chain([&spec.on]).chain(tiebreaker);
-    selectors.any(|on| on.values(CellName::LABEL).is_none_or(|sites| !sites.iter().all(is_central)))
+    selectors.any(|on| !selects_only_central(on, hardening))
+}
+
+fn selects_only_central(selector: &LabelSelector, hardening: &Hardening) -> bool {
+    let is_central = |site: &String| hardening.central.iter().any(|one| one.as_str() == site);
+    selector.values(CellName::LABEL).is_some_and(|sites| sites.iter().all(is_central))
 }

@@ -6,7 +6,7 @@ use wattle_contracts::id::{
     AppName, CellName, ComponentId, ContractId, LabelCondition as _, LabelSelector, Labels,
     LocalName, NodeId, Subject, SubjectPattern,
 };
-use wattle_contracts::message::{GroupSite, OutboxRequest, OutboxTag, OwnerTag};
+use wattle_contracts::message::{GroupSite, IdOwner, OutboxRequest, OutboxTag, OwnerTag};
 use wattle_contracts::record::{
     App, BridgeDirection, ComponentSpec, Grant, Link, LinkKey, ProviderSpec, Version,
 };
@@ -16,6 +16,7 @@ use crate::desired_state::DesiredState;
 use crate::links::{Import, Links, Origin};
 use crate::outbox::SiteDirectory;
 use crate::rights::Rights;
+use crate::stores::Writers;
 
 /// The grants of all apps, from the receiver's side.
 #[derive(Debug, Default)]
@@ -29,6 +30,8 @@ pub struct MessageGrants {
     outlets: BTreeSet<ComponentId>,
     /// The databases that are outboxes.
     stores: BTreeMap<OwnerTag, Vec<Hosts>>,
+    /// Those of them whose [`Writers::are_central`].
+    guarded: BTreeSet<OwnerTag>,
 }
 
 /// One way in which messages enter the mesh.
@@ -177,6 +180,39 @@ impl MessageGrants {
         self.stores.get(&store).is_none_or(|versions| versions.iter().any(serves))
     }
 
+    /// Whether the thief of another site than its server's can write the rows and the state of `outbox`.
+    ///
+    /// The links don't tell, since a site can use those of any earlier version.
+    pub(super) fn is_exposed(&self, outbox: OutboxTag) -> bool {
+        self.is_shared(outbox) && !self.guarded.contains(&outbox.store)
+    }
+
+    /// Whether the rows of `outbox` may have the ids of `owner`. The rights of their sender are checked apart from this.
+    pub(super) fn may_use_ids(&self, outbox: OutboxTag, owner: IdOwner) -> bool {
+        match owner {
+            _ if !self.is_shared(outbox) => true,
+            IdOwner::Store(own) if own == outbox => true,
+            // A thief may have written them before the outbox got its `writers`, so they must not be in use.
+            IdOwner::Store(other) => !self.is_exposed(outbox) && !self.is_declared(other),
+            IdOwner::NodeLog(_) | IdOwner::Bookmarks(_) => false,
+        }
+    }
+
+    /// Whether `outbox` is not the instance of one site.
+    fn is_shared(&self, outbox: OutboxTag) -> bool {
+        let mut labels = self.versions_of(outbox).flat_map(|hosts| &hosts.per);
+        !has_site(outbox) || labels.any(|label| label != CellName::LABEL)
+    }
+
+    /// Whether a version in force has the instance `outbox`, or would give it to a site of that name.
+    fn is_declared(&self, outbox: OutboxTag) -> bool {
+        self.versions_of(outbox).any(|hosts| hosts.per.is_some() == has_site(outbox))
+    }
+
+    fn versions_of(&self, outbox: OutboxTag) -> impl Iterator<Item = &Hosts> {
+        self.stores.get(&outbox.store).into_iter().flatten()
+    }
+
     fn add_version(&mut self, desired: &DesiredState, app: &App, overrides: &[(LinkKey, Link)]) {
         let own = overrides.iter().filter(|(key, _)| key.from.app == app.name);
         let links =
@@ -203,6 +239,11 @@ impl MessageGrants {
             let Some((store, database)) = outbox_in(app, spec) else { continue };
             let tag = tag_in(app, store);
             self.stores.entry(tag).or_default().push(Hosts::of_provider(database));
+
+            let writers = Writers::of(desired, &id_in(app, store));
+            if desired.hardening().is_some_and(|hardening| writers.are_central(hardening)) {
+                self.guarded.insert(tag);
+            }
 
             // The app writes the rows by itself.
             let provider = id_in(app, name);
@@ -384,6 +425,10 @@ fn messaging_overrides(desired: &DesiredState) -> Vec<(LinkKey, Link)> {
 
 fn outbox_in<'a>(app: &'a App, spec: &ProviderSpec) -> Option<(&'a LocalName, &'a ProviderSpec)> {
     app.providers.get_key_value(spec.outbox.as_ref()?)
+}
+
+fn has_site(outbox: OutboxTag) -> bool {
+    outbox.site != OwnerTag::of_name("")
 }
 
 fn is_messaging(contract: &ContractId) -> bool {

@@ -5,7 +5,7 @@ use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{InviteKey, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::message::Formers;
+use wattle_contracts::message::{Formers, FromLog};
 use wattle_contracts::record::{
     App, ComponentSpec, Hardening, Hlc, MembershipRecord, ProviderSpec, Record, RecordBody,
     RecordKey,
@@ -163,6 +163,7 @@ fn declared(text: &str, millis: u64) -> Record {
                 on: it.on,
                 per: it.per,
                 outbox: it.outbox,
+                writers: it.writers,
                 ..ProviderSpec::new(it.kind)
             },
         );
@@ -307,6 +308,68 @@ fn a_site_records_a_copy_under_its_own_present_and_former_stores_only() {
         let origin = Receiver::new(0, &records).origin_of(1, "chain/chain", "sales.north", body);
         let expected = (!expected.is_empty()).then(|| BTreeSet::from_iter(expected));
         assert_eq!(origin.map(|it| it.id_scope.outboxes), expected, "{formers:?}");
+    }
+}
+
+#[test]
+fn a_shared_outbox_uses_only_the_ids_of_a_removed_one_and_only_if_no_site_can_write_it() {
+    const EVENTS: &str = r#"
+[provider.journal]
+contract = "wattle:sql"
+on = { cell = "hq" }
+SETTING
+[provider.events]
+contract = "wattle:messaging"
+subjects = ["events"]
+outbox = "journal"
+"#;
+    let journal = OutboxTag::new("chain/journal", "");
+    let south = OutboxTag::new("chain/shop", "south");
+    let removed = OutboxTag::new("chain/diary", "");
+    let [own_writer, writer_of_south, removed_writer] =
+        ["journal@", "shop@south", "diary@"].map(|store| format!("{:024}@{store}", 0));
+
+    // The office sends the row honestly, by line or as a copy.
+    let send = |records: &[Record], writer: &str, former: Option<OutboxTag>, is_copy: bool| {
+        let id = message_id(&"chain".parse().unwrap(), writer, 1);
+        let stamped = Stamp { id, floor: 1, deadline: None, is_again: false }.wrap(b"tea");
+        let mut formers = Formers { outbox: Some(journal), ..Formers::default() };
+        former.into_iter().for_each(|former| formers.inherited.add(former, [id].into_iter()));
+
+        let log = FromLog {
+            site: Some(cell(2)),
+            outbox: formers.outbox,
+            inherited: formers.inherited.clone(),
+            ..FromLog::default()
+        };
+        let body = if is_copy {
+            Stamp::wrap_formers(&formers, stamped)
+        } else {
+            Envelope { log: Some(log), ..Envelope::default() }.wrap(stamped)
+        };
+        Receiver::new(0, records).origin_of(0, "chain/chain", "events", body)
+    };
+
+    for (is_hardened, setting, is_exposed) in [
+        (true, "", true),
+        (true, r#"writers = { cell = ["hq", "north"] }"#, true),
+        (true, r#"writers = { cell = "hq" }"#, false),
+        (false, "", false),
+    ] {
+        let mut records = if is_hardened { hardened() } else { plain() };
+        records[SITES.len()] =
+            declared(&(CHAIN.to_owned() + &EVENTS.replace("SETTING", setting)), 1);
+        for is_copy in [false, true] {
+            let accepts = |writer, former| send(&records, writer, former, is_copy).is_some();
+            assert!(accepts(&own_writer, None) && accepts("import", Some(journal)), "{setting}");
+            assert_eq!(accepts(&removed_writer, None), !is_exposed, "{setting}");
+            assert_eq!(accepts("import", Some(removed)), !is_exposed, "{setting}");
+            assert_eq!(accepts(&writer_of_south, None), !is_hardened, "{setting}");
+            assert_eq!(accepts("import", Some(south)), !is_hardened, "{setting}");
+        }
+
+        let site = send(&records, &own_writer, None, false).unwrap().site;
+        assert_eq!(site, (!is_exposed).then(|| cell(2)), "{setting}");
     }
 }
 

@@ -153,9 +153,11 @@ impl Outbox {
             if cx.routes.all_read_envelopes() {
                 formers.groups = link.formerly().to_vec();
                 formers.inherited = log.inherited.about([row.key.id()]);
-                let lacks_owner = IdOwner::of(row.key.id().publisher).is_none();
-                formers.outbox =
-                    log.outbox.filter(|_| lacks_owner && cx.desired.hardening().is_some());
+                // Usually the id names the outbox already.
+                let owner = IdOwner::of(row.key.id().publisher);
+                formers.outbox = log.outbox.filter(|own| {
+                    owner != Some(IdOwner::Store(*own)) && cx.desired.hardening().is_some()
+                });
             }
             let body = Stamp::wrap_formers(&formers, link.stamp().wrap(&row.body));
             self.copy((row.key.id(), kind.is_partial), (body, checked), taken, groups, out)
