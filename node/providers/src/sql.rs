@@ -73,6 +73,17 @@ pub fn mark_source(file: &Path, source: OutboxTag, provider: &ComponentId) -> Re
     }
 }
 
+/// Whether messages wait in the temporary database `file` of `provider`, which does not name their store. Blocks.
+pub fn has_unnamed_messages(file: &Path, provider: &ComponentId) -> Result<bool, SqlError> {
+    #[cfg(feature = "sqlite")]
+    return sqlite::has_unnamed_messages(file, &provider.to_string());
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = (file, provider);
+        Err(has_no_files())
+    }
+}
+
 /// A replica of the embedded databases in a provider's `folder`; `None` in a build without SQLite. It opens nothing yet.
 pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     #[cfg(feature = "sqlite")]

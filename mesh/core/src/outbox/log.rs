@@ -55,8 +55,8 @@ pub use self::carried::{
 use self::catch_up::Probe;
 use self::declared::DeclaredInboxes;
 pub use self::entries::{LogEntries, NodeReply, NodeTask, NodeWrite, has_row, logged_providers};
-pub use self::former_stores::mark_restored_outbox;
 use self::former_stores::outbox_tag;
+pub use self::former_stores::{mark_restored_outbox, store_name_query};
 use self::history::History;
 use self::jobs::{Job, Orders, Purpose};
 pub use self::jobs::{LogSession, Order, OrderError, Remaining, Replay, Ticket};

@@ -115,6 +115,10 @@ pub enum RestoreStep {
         /// Whether it is written as a whole or not at all. Only after a [`DataLine::Atomic`].
         #[serde(default)]
         is_atomic: bool,
+        /// The site of a backup of Wattle 0.3: the value of its store's `per` label, or the empty text if it had none. Only
+        /// after a [`DataLine::StoreId`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        from_site: Option<String>,
     },
 }
 

@@ -1,4 +1,4 @@
-//! The value of `--site` and `--cell`.
+//! The value of `--site`, `--cell` and `--from-site`.
 //!
 //! Labels and stores carry a site's id, and only a node knows the id of a name. The flags are therefore resolved once,
 //! between parsing and running a command, so that no command has to know about names.
@@ -24,6 +24,9 @@ pub(crate) const CELL: &str = "site_cell";
 
 /// The id of the argument `--site`.
 pub(crate) const SITE: &str = "site_label";
+
+/// The id of the argument `--from-site`.
+pub(crate) const FROM_SITE: &str = "from_site";
 
 /// A site as it was typed. Its clones share the id that [`resolve_flags`] finds.
 #[derive(Debug, Clone)]
@@ -59,6 +62,11 @@ impl SiteFlag {
             None if !text.is_empty() => Ok(Self::new(CellName::LABEL, text, Lookup::Always)),
             _ => Err("expected a site's name, or LABEL=VALUE such as line=3"),
         }
+    }
+
+    /// Parses the value of `--from-site`. That of a store without `per` is empty.
+    pub(crate) fn site_or_none(text: &str) -> Result<Self, &'static str> {
+        if text == "none" { Ok(Self::new("", "", Lookup::Never)) } else { Self::site(text) }
     }
 
     /// The flag for the site of a store.
@@ -106,15 +114,16 @@ impl SiteFlag {
     }
 }
 
-/// Finds the id of the site that the flags of the parsed command name, if they name one.
+/// Finds the ids of the sites that the flags of the parsed command name.
 pub(crate) async fn resolve_flags(matches: &ArgMatches) -> Result<()> {
     let commands = std::iter::successors(Some(matches), |outer| Some(outer.subcommand()?.1));
     let Some(command) = commands.last() else { return Ok(()) };
-    let flags = [CELL, SITE].map(|id| command.try_get_one::<SiteFlag>(id).ok().flatten());
-    match flags.into_iter().flatten().find(|flag| flag.lookup != Lookup::Never) {
-        Some(flag) => flag.resolve(&client_of(command)?).await,
-        None => Ok(()),
+    let flags =
+        [CELL, SITE, FROM_SITE].map(|id| command.try_get_one::<SiteFlag>(id).ok().flatten());
+    for flag in flags.into_iter().flatten().filter(|flag| flag.lookup != Lookup::Never) {
+        flag.resolve(&client_of(command)?).await?;
     }
+    Ok(())
 }
 
 /// The client of the node that a command connects to, or whose data folder it reads.

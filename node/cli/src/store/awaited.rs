@@ -64,6 +64,7 @@ impl AwaitedStore {
             file: file.into(),
             store: self.store.clone(),
             replace,
+            from_site: None,
             decryption: Default::default(),
             at: self.at.clone(),
         };

@@ -15,8 +15,8 @@ use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::{App, ProviderKind};
 use wattle_node_api::{
-    BACKUP_STORE_QUESTION, BackupQuery, Base64Bytes, DataLine, OfficeCopy, RESTORE_STORE_QUESTION,
-    RestoreStep,
+    BACKUP_STORE_QUESTION, BackupQuery, Base64Bytes, Client, DataLine, OfficeCopy,
+    RESTORE_STORE_QUESTION, RestoreStep,
 };
 
 use super::assign::assign_restored;
@@ -28,7 +28,7 @@ use super::upload::{Upload, parts};
 use crate::age::{Decryption, Encryption, is_encrypted, warn_of_name};
 use crate::data_access::StoreArgs;
 use crate::output::{counted, print_outcome, spinner};
-use crate::site::declared_app;
+use crate::site::{declared_app, fetch_roster};
 
 /// The first bytes of a backup.
 const MAGIC: &[u8] = b"{\"wattle-store-backup\":";
@@ -57,6 +57,8 @@ pub(crate) struct Restore {
     pub(super) file: PathBuf,
     pub(super) store: ComponentId,
     pub(super) replace: bool,
+    /// See [`RestoreStep::Finish`].
+    pub(super) from_site: Option<String>,
     pub(super) decryption: Decryption,
     pub(super) at: StoreArgs,
 }
@@ -268,6 +270,10 @@ impl Restore {
             },
         )
         .await?;
+        ensure!(
+            self.from_site.is_none() || id.is_some(),
+            "--from-site needs an embedded store on a node that runs Wattle 0.4, so nothing was restored"
+        );
         if let Atomicity::Required { refusal } = atomicity {
             // A store that awaits its backup serves only once it has all of it.
             ensure!(is_atomic || home.is_some(), "{refusal}");
@@ -282,10 +288,9 @@ impl Restore {
             "`{store}` no longer waits for a backup, so nothing was restored; see: wattle store ls"
         );
         let writing = spinner("writing to the store");
-        let entries =
-            step(&self.at, store, home, RestoreStep::Finish { upload, digest, is_atomic })
-                .await?
-                .number;
+        let from_site = self.from_site.clone();
+        let finish = RestoreStep::Finish { upload, digest, is_atomic, from_site };
+        let entries = step(&self.at, store, home, finish).await?.number;
         drop(writing);
         // Only now, so that no app writes to the store while it is empty.
         if let Some((node, instance)) = &awaiting {
@@ -294,6 +299,9 @@ impl Restore {
         }
         if let Some(other) = other_store(&file, store, id.as_deref()) {
             on_other(&other);
+        }
+        if self.from_site.is_none() && id.is_some() && lacks_site(&file, app.as_ref(), store) {
+            note_assumed_site(&self.at.node.client()?).await;
         }
         note_inbox(app.as_ref(), store);
         let outcome =
@@ -373,6 +381,24 @@ fn note_other_store(other: &str) {
         "note: the backup is of another store: {other}. If it has replaced data by mistake: \
          wattle store restore APP/STORE --undo, with the same --site"
     );
+}
+
+/// Whether the backup in `file` names no site, and `store` is the outbox of one.
+fn lacks_site(file: &File, app: Option<&App>, store: &ComponentId) -> bool {
+    let Some(App { providers, .. }) = app else { return false };
+    providers.get(&store.name).is_some_and(|spec| spec.per.is_some())
+        && providers.values().any(|spec| spec.outbox.as_ref() == Some(&store.name))
+        && head(file).is_some_and(|head| head.get("instance").is_none())
+}
+
+/// Says which site was assumed for such a backup. A hardened mesh has asked for it instead, if that matters.
+async fn note_assumed_site(client: &Client) {
+    if fetch_roster(client).await.is_ok_and(|roster| roster.hardening.is_none()) {
+        eprintln!(
+            "note: the backup does not name its site. If it is another site's, and messages wait in it, let them arrive \
+             before you harden the mesh, or restore it with `wattle store restore --from-site`"
+        );
+    }
 }
 
 /// The store of the backup in `file`, if that is known to differ from `store`, which has this `id`.

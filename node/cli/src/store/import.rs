@@ -156,6 +156,7 @@ impl Import {
             file: backup.to_owned(),
             store: self.store.clone(),
             replace: self.replace,
+            from_site: None,
             decryption: Decryption::default(),
             at: self.at.clone(),
         };

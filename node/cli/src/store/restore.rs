@@ -26,6 +26,7 @@ use super::moment::Moment;
 use crate::age::Decryption;
 use crate::data_access::StoreArgs;
 use crate::site::SiteArgs;
+use crate::site::flag::{self, SiteFlag};
 use crate::units::{SECONDS, duration};
 use crate::{NodeArgs, versions};
 
@@ -48,6 +49,9 @@ pub(crate) struct Restore {
     /// With a file: delete the data that the store has. By default, such a store is refused.
     #[arg(long, conflicts_with_all = ["before_version", "moment", "undo"])]
     replace: bool,
+    /// With a file from Wattle 0.3: the site at which it was taken, or `none` if the store had no `per`.
+    #[arg(id = flag::FROM_SITE, long = "from-site", value_name = "NAME|LABEL=VALUE", requires = "into", value_parser = SiteFlag::site_or_none)]
+    from_site: Option<SiteFlag>,
     #[command(flatten)]
     decryption: Decryption,
     /// Restore the data from before this version's migrations, withdraw them, and revert the app. This includes the app's
@@ -98,7 +102,8 @@ impl Restore {
     pub(super) async fn run(self) -> Result<()> {
         if let Some(store) = self.into {
             let Self { first: file, replace, decryption, at, .. } = self;
-            return backup::Restore { file, store, replace, decryption, at }.run().await;
+            let from_site = self.from_site.map(|site| site.label().value);
+            return backup::Restore { file, store, replace, from_site, decryption, at }.run().await;
         }
         let command = PointRestore::new(self).await?;
         match (command.args.before_version, command.args.moment) {

@@ -8,6 +8,7 @@ pub(super) mod format;
 mod import;
 mod load;
 pub(super) mod restores;
+mod source;
 mod uploads;
 
 use std::sync::Arc;
@@ -61,6 +62,8 @@ struct ServedStore {
     instance: Option<StoreInstance>,
     contract: String,
     access: Access,
+    /// During a restore: the site of the backup, if the operator has [stated](source) it.
+    backup_site: Option<String>,
 }
 
 /// The way to the data of a [`ServedStore`].
@@ -197,6 +200,7 @@ impl DataAccess {
             (wants_atomic && self.import_method(&store).is_some()).then_some(DataLine::Atomic);
 
         let access = self.clone();
+        let is_hardened = self.state.desired().hardening().is_some();
         let done = access_event(question, ALL_PARTS, "restore", AccessOutcome::Done);
         // A restore that has begun to write continues if the operator disconnects.
         let task = tokio::spawn(async move {
@@ -211,8 +215,12 @@ impl DataAccess {
                 RestoreStep::Part { upload, data } => {
                     uploads.append(&store.id, upload, data.0).await.map(|()| None)
                 }
-                RestoreStep::Finish { upload, digest, is_atomic } => {
+                RestoreStep::Finish { upload, digest, is_atomic, from_site } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest)?;
+                    source::check_site(file.clone(), from_site.as_deref(), is_hardened, &uploads)
+                        .await?;
+
+                    let store = ServedStore { backup_site: from_site, ..store };
                     let entries = if is_atomic {
                         atomic::import(&access, &store, file, replace).boxed().await?
                     } else if replace {
@@ -286,9 +294,14 @@ impl DataAccess {
     }
 
     fn store(&self, id: &ComponentId, contract: &str, access: Access) -> ServedStore {
-        let providers = Arc::clone(&self.providers);
-        let instance = self.state.own_instance(id);
-        ServedStore { providers, id: id.clone(), instance, contract: contract.to_owned(), access }
+        ServedStore {
+            providers: Arc::clone(&self.providers),
+            id: id.clone(),
+            instance: self.state.own_instance(id),
+            contract: contract.to_owned(),
+            access,
+            backup_site: None,
+        }
     }
 }
 

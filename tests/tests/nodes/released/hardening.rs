@@ -137,3 +137,64 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
     let why = office.verb(["sql", "chain/books", "SELECT 1"]).await.refused();
     assert!(why.contains("--operator-key"), "{why}");
 }
+
+#[tokio::test]
+async fn a_sale_in_a_backup_of_0_3_is_booked_once_wherever_a_hardened_mesh_restores_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "a_sale_in_a_backup_of_0_3_is_booked_once_wherever_a_hardened_mesh_restores_it";
+    let Some(old) = V0_3.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let till = |name: &str, site: &str| {
+        mesh.node(name).program(&old).label("cell", site).label("role", "till")
+    };
+    let [mut office, mut north] =
+        Up::start_all([till("office", "hq"), till("north", "north")]).await;
+    office.sees(&[&north], PATIENCE).await;
+    mesh.signed("clerk").await;
+
+    // No node may book the sale before the hardening.
+    let unstaffed =
+        MANIFEST.replace(r#"on = { cell = "hq" }, uses"#, r#"on = { role = "none" }, uses"#);
+    let file = mesh.write("chain.toml", unstaffed).display().to_string();
+    office.verb(["apply", &file, "--wait", "0"]).await.ok();
+    let owner = Owner { key: mesh.admin(&office).await, sold: Cell::new(0) };
+    owner.open(&north).await;
+    let backup = mesh.folder().join("north.backup").display().to_string();
+    owner.run(&north, &["store", "backup", "chain/shop", &backup]).await.ok();
+
+    tokio::join!(upgrade(&mut office), upgrade(&mut north));
+    announced(&office, &north).await;
+    owner.run(&office, &["mesh", "harden", "--yes"]).await.ok();
+    owner.run(&office, &["sql", "chain/books", "CREATE TABLE sales (sale)"]).await.ok();
+    mesh.write("chain.toml", MANIFEST);
+    owner.run(&office, &["apply", &file, "--at-once", "--wait", "0"]).await.ok();
+
+    let counts = async |store: &str, table: &str, expected: &str| {
+        let query = format!("SELECT count(*) FROM {table}");
+        eventually(&format!("{table} has {expected} rows"), PATIENCE, async || {
+            let rows = owner.run(&office, &["sql", store, "--csv", &query]).await;
+            holds(rows.stdout.lines().nth(1) == Some(expected), rows)
+        })
+        .await;
+    };
+    counts("chain/books", "sales", "1").await;
+
+    // The office's own instance of the store gets the backup.
+    counts("chain/shop", "(SELECT 1)", "1").await;
+    let restore = ["store", "restore", &backup, "chain/shop", "--replace"];
+    let why = owner.run(&office, &restore).await.refused();
+    assert!(why.contains("--from-site"), "{why}");
+
+    let from = |site| [restore.as_slice(), &["--from-site", site]].concat();
+    owner.run(&office, &from("north")).await.ok();
+    counts("chain/shop", "wattle_outbox", "0").await;
+    counts("chain/books", "sales", "1").await;
+
+    // A newer backup names its site.
+    owner.run(&office, &["store", "backup", "chain/shop", &backup]).await.ok();
+    for site in ["north", "none"] {
+        let why = owner.run(&office, &from(site)).await.refused();
+        assert!(why.contains("leave out --from-site"), "{why}");
+    }
+    owner.run(&office, &from("hq")).await.ok();
+}

@@ -47,6 +47,11 @@ pub fn mark_restored_outbox(source: OutboxTag) -> Vec<SqlStatement> {
     create_log_tables().chain([create_table()]).chain(marks).collect()
 }
 
+/// The query that has a row if the database names its store. It needs the table `wattle_outbox_state`.
+pub fn store_name_query() -> String {
+    format!("SELECT 1 FROM wattle_outbox_state WHERE name = '{STORE}'")
+}
+
 /// The query for the last sequence that each writer had in the former store. It reads no rows if that is the `present` one.
 pub(super) fn last_ids_query(present: Option<OutboxTag>) -> SqlStatement {
     let value =

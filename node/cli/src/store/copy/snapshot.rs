@@ -90,6 +90,7 @@ impl<'a> SnapshotCopy<'a> {
             file,
             store: to.clone(),
             replace: *delete,
+            from_site: None,
             decryption: Default::default(),
             at: self.destination,
         };

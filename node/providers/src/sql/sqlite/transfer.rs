@@ -37,6 +37,11 @@ pub(in crate::sql) fn mark_source(
     own_tables::mark_outbox(&open_source(file, provider)?, source).map_err(explain)
 }
 
+/// See [`crate::sql::has_unnamed_messages`].
+pub(in crate::sql) fn has_unnamed_messages(file: &Path, provider: &str) -> Result<bool, SqlError> {
+    own_tables::has_unnamed_messages(&open_source(file, provider)?).map_err(explain)
+}
+
 /// Opens a file that is to enter a database of `provider`.
 pub(super) fn open_source(file: &Path, provider: &str) -> Result<Connection, SqlError> {
     prepare(file, provider).map_err(unusable)

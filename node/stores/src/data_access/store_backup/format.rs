@@ -21,6 +21,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_node_api::{Base64Bytes, DataLine};
 
+use super::source::site_value;
 use crate::data_access::BackgroundDrop;
 
 /// The version of the format.
@@ -51,11 +52,14 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// The store of the backup, unless that is `target`. A backup of 0.3 counts as one of the same site.
-    pub(super) fn other_source(&self, target: &StoreInstance) -> Option<OutboxTag> {
-        let site = &self.instance.as_ref().unwrap_or(target).site;
-        let is_other = self.store != target.store || *site != target.site;
-        let site = site.as_ref().map_or("", |site| site.value.as_str());
+    /// The store of the backup, unless that is `target`. A backup of 0.3 is of the `stated` site, or else of the target's.
+    pub(super) fn other_source(
+        &self,
+        target: &StoreInstance,
+        stated: Option<&str>,
+    ) -> Option<OutboxTag> {
+        let site = self.instance.as_ref().map(site_value).or(stated).unwrap_or(site_value(target));
+        let is_other = self.store != target.store || site != site_value(target);
         is_other.then(|| OutboxTag::new(&self.store.to_string(), site))
     }
 

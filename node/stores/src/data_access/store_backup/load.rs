@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, future};
+use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{
@@ -87,7 +89,11 @@ pub(super) async fn check_backup(
     let parts = check(backup.clone(), contents)
         .await
         .context("the backup is invalid, so nothing was changed")?;
-    Ok(Parts { source: store.instance.as_ref().and_then(|it| head.other_source(it)), ..parts })
+    let stated = store.backup_site.as_deref();
+    Ok(Parts {
+        source: store.instance.as_ref().and_then(|it| head.other_source(it, stated)),
+        ..parts
+    })
 }
 
 /// Replaces the data with the checked `records`, entry by entry, and returns their number.
@@ -293,12 +299,7 @@ pub(super) async fn import(
     bytes: Option<Section>,
     source: Option<OutboxTag>,
 ) -> Result<()> {
-    let folder = BackgroundDrop::from(uploads.scratch()?);
-    let path = folder.path().join("database");
-    let mut file = File::create(&path)?;
-    if let Some(mut bytes) = bytes {
-        spawn_blocking(move || io::copy(&mut bytes, &mut file)).await??;
-    }
+    let (_folder, path) = extract(uploads, bytes).await?;
 
     let failed = || format!("can't restore the database `{name}`");
     if let Some(source) = source {
@@ -309,4 +310,18 @@ pub(super) async fn import(
             .with_context(failed)?;
     }
     all.import(name, path, &store.id).await.with_context(failed)
+}
+
+/// Writes the database in `bytes`, or an empty one, to a file. It is deleted with the returned folder.
+pub(super) async fn extract(
+    uploads: &Uploads,
+    bytes: Option<Section>,
+) -> Result<(BackgroundDrop<TempDir>, PathBuf)> {
+    let folder = BackgroundDrop::from(uploads.scratch()?);
+    let path = folder.path().join("database");
+    let mut file = File::create(&path)?;
+    if let Some(mut bytes) = bytes {
+        spawn_blocking(move || io::copy(&mut bytes, &mut file)).await??;
+    }
+    Ok((folder, path))
 }

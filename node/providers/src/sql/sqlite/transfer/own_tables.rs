@@ -6,9 +6,9 @@
 use rusqlite::{Connection, OptionalExtension as _, Result};
 use wattle_contracts::message::OutboxTag;
 use wattle_contracts::record::Migration;
-use wattle_mesh_core::outbox::mark_restored_outbox;
+use wattle_mesh_core::outbox::{mark_restored_outbox, store_name_query};
 
-use super::bind_row;
+use super::{bind_row, has_rows};
 use crate::sql::migrator::{CREATE_TABLE, INSERT};
 use crate::sql::quoted;
 
@@ -62,6 +62,13 @@ pub(super) fn mark_outbox(file: &Connection, source: OutboxTag) -> Result<()> {
         return Ok(());
     }
     mark_restored_outbox(source).iter().try_for_each(|it| file.execute_batch(&it.text))
+}
+
+/// Whether messages wait in `file`, and no log has written the name of their store into it.
+pub(super) fn has_unnamed_messages(file: &Connection) -> Result<bool> {
+    let is_named = file.table_exists(None, "wattle_outbox_state")?
+        && file.prepare(&store_name_query())?.exists([])?;
+    Ok(!is_named && file.table_exists(None, "wattle_outbox")? && has_rows(file, "wattle_outbox")?)
 }
 
 /// Gives `file` the outbox of `database` in place of its own.
