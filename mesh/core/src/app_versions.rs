@@ -3,7 +3,7 @@
 mod timeline;
 
 use wattle_contracts::id::{AppName, LocalName};
-use wattle_contracts::record::{App, AppVersion, Hlc, Record, RecordKey};
+use wattle_contracts::record::{App, AppVersion, Hlc, ProviderSpec, Record, RecordKey};
 
 pub use self::timeline::{Earlier, Timeline};
 
@@ -112,6 +112,13 @@ impl VersionHistory {
         None
     }
 
+    /// The declarations of the provider `name`, oldest first, each with its date.
+    pub fn declarations(&self, name: &LocalName) -> impl Iterator<Item = (Hlc, &ProviderSpec)> {
+        self.earlier.iter().chain(&self.current).filter_map(move |version| {
+            Some((version.declared.at, app_of(version)?.providers.get(name)?))
+        })
+    }
+
     /// Whether it has every version of an app that was first declared after `since`, and none of them has the provider `name`.
     /// An older app may be from Wattle 0.1, which neither kept nor counted its versions.
     pub fn has_never_declared(&self, name: &LocalName, since: Hlc) -> bool {
@@ -158,9 +165,7 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{Rng as _, SeedableRng as _};
     use wattle_contracts::key::SigningKey;
-    use wattle_contracts::record::{
-        HttpRoute, ProviderKind, ProviderSpec, RecordBody, VersionHealth,
-    };
+    use wattle_contracts::record::{HttpRoute, ProviderKind, RecordBody, VersionHealth};
 
     use super::*;
 

@@ -146,8 +146,16 @@ impl ReplicaHost {
 
     /// Whether the data under the name `store` is, or was, a replica's. The embedded backend must not serve it then.
     pub fn has(&self, store: &ComponentId) -> bool {
-        let group = self.groups().by_storage.get(store).map(|group| group.with(|it| it.owns_data));
-        group.unwrap_or(false)
+        self.group_of_data(store).is_some()
+    }
+
+    /// The instance that such data belongs to.
+    pub(crate) fn instance_of_data(&self, store: &ComponentId) -> Option<StoreInstance> {
+        self.group_of_data(store).map(|group| group.instance.clone())
+    }
+
+    fn group_of_data(&self, store: &ComponentId) -> Option<Arc<Group>> {
+        self.groups().by_storage.get(store).filter(|group| group.with(|it| it.owns_data)).cloned()
     }
 
     /// Whether this node has had a replica of `store` or is its tiebreaker, so that other nodes serve the data.

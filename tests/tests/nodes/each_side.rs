@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
+use wattle_contracts::record::AppVersion;
 use wattle_tests::clock::{Clock, HOUR};
 use wattle_tests::disk::SmallDisk;
 use wattle_tests::http::{get, served};
@@ -201,6 +202,65 @@ async fn a_removed_store_with_replicas_gets_another_per_only_once_it_is_deleted(
         .await;
         a.apply(&per_site).await.ok();
         mesh.run(&a, &format!("kv put {mode}/counts tea 300")).await.ok();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_replicas_of_a_store_that_was_removed_long_ago_keep_their_per() {
+    let mesh = TestMesh::new().await;
+    let a = mesh.node("a").label("cell", "hq").start().await;
+    let b = mesh.node("b").label("cell", "hq").label("role", "till").start().await;
+    meet(&[&a, &b], PATIENCE).await;
+
+    let store = |name: &str, has_per: bool| {
+        let per = if has_per { "per = 'cell'" } else { "" };
+        format!(
+            "[provider.{name}]\ncontract = 'wasi:keyvalue'\nreplicas = 1\nduring_partition = 'each-side'\n\
+             on = {{ role = 'till' }}\n{per}\n"
+        )
+    };
+    let apply = async |stores: String| {
+        a.apply(&mesh.write("app.toml", format!("app = 'chain'\n{stores}"))).await
+    };
+    let stores = [("prices", false), ("counts", true)];
+    let original = || stores.map(|(name, has_per)| store(name, has_per)).concat();
+
+    apply(original()).await.ok();
+    for (name, _) in stores {
+        mesh.run(&b, &format!("kv put chain/{name} tea 250")).await.ok();
+    }
+    let remove_long_ago = async || {
+        for number in 0..=AppVersion::EARLIER + 1 {
+            let news = format!("contract = 'wattle:messaging'\nsubjects = ['n{number}']");
+            mesh.write("app.toml", format!("app = 'chain'\n[provider.news]\n{news}"));
+            mesh.run(&a, "apply app.toml --at-once").await.ok();
+        }
+        let history = mesh.run(&a, "history chain --json").await.ok();
+        assert!(history.contains("news") && !history.contains("prices"), "{history}");
+
+        for (name, has_per) in stores {
+            let why = apply(store(name, !has_per)).await.refused();
+            assert!(
+                why.contains(&format!("`per` of the replicated store `chain/{name}`")),
+                "{why}"
+            );
+        }
+    };
+
+    remove_long_ago().await;
+    apply(original()).await.ok();
+    for (name, _) in stores {
+        assert_eq!(mesh.run(&b, &format!("kv get chain/{name} tea")).await.ok().trim(), "250");
+    }
+
+    remove_long_ago().await;
+    for (name, has_per) in stores {
+        eventually("the store is deleted", PATIENCE, async || {
+            let deleted = mesh.run(&a, &format!("store rm chain/{name} --yes")).await;
+            holds(deleted.code == Some(0), deleted.stderr)
+        })
+        .await;
+        apply(store(name, !has_per)).await.ok();
     }
 }
 

@@ -13,6 +13,7 @@ use wattle_node_base::change_error::Notes;
 use wattle_node_stores::admin::FoundReplicas;
 
 use super::Deployer;
+use super::store_deletion::kept_declarations;
 use super::stores::StoreChangeError;
 
 /// The effect of a declaration on a store's group.
@@ -205,12 +206,8 @@ impl Deployer {
 
     /// The declaration of the undeclared `store` in the newest version of its app that has it.
     pub(super) fn last_declaration(&self, store: &ComponentId) -> Option<ProviderSpec> {
-        let versions = self.state.mesh()?.records().versions(&store.app);
-        let all = versions.earlier.iter().chain(&versions.current).filter_map(|version| {
-            let spec = version.record.as_deref()?.app()?.providers.get(&store.name)?;
-            spec.kind.is_stateful().then_some((version.number, spec))
-        });
-        all.max_by_key(|(number, _)| *number).map(|(_, spec)| spec.clone())
+        let kept = kept_declarations(&self.state.mesh()?.records(), store);
+        kept.into_iter().rfind(|spec| spec.kind.is_stateful())
     }
 
     /// Whether this node knows every member of the mesh. One that it does not know may serve any store.

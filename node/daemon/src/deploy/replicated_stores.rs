@@ -8,17 +8,30 @@ use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, VersionHealth};
 use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_net::View;
+use wattle_mesh_net::{Mesh, View};
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
 use wattle_node_stores::admin::find_switched;
 
 use super::Deployer;
-use super::store_deletion::{is_deletion_due, kept_declarations};
+use super::store_deletion::{is_deleted_since_declared, is_deletion_due, kept_declarations};
 use super::stores::{HomeStatus, StoreChangeError};
+use super::unverified::{is_new, is_new_app};
 
 /// Maximum number of nodes that are asked for a replica of an undeclared store.
 const MAX_ASKED: usize = 32;
+
+/// The effect of a declaration's `per` on the replicas of a removed store.
+enum PerChange {
+    /// No replica has another `per`.
+    Harmless,
+    /// Some have, but this is the way back to the data of an earlier time.
+    Returns,
+    /// The store would start empty beside them.
+    Strands,
+    /// Only members whose word counts for one site report such replicas. This is one of them.
+    Reported(NodeId),
+}
 
 impl Deployer {
     /// Checks that the replication of `store` can change from `declared` to `wanted`, and returns notes about the nodes
@@ -80,29 +93,90 @@ impl Deployer {
         notes: &mut Notes,
     ) -> Result<(), StoreChangeError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
-        let last = self.last_declaration(store);
-        let Some(last) = last.filter(|it| it.replication.is_some() && it.per != wanted.per) else {
-            return Ok(());
+        let records = mesh.records();
+        let change = match self.last_declaration(store) {
+            Some(last) => self.per_change_by_versions(mesh, store, &last, wanted).await,
+            None if is_new_app(&records, &store.app) || is_new(&records, store) => {
+                PerChange::Harmless
+            }
+            None => self.per_change_by_replicas(store, wanted).await,
         };
 
-        let records = mesh.records();
-        let view = mesh.view();
-        let eligible = view.nodes.values().filter(|node| carries(&node.about.labels, &last.on));
-        let asked = eligible.map(|node| self.stores.may_have_data(node.id, store));
-        if !is_deletion_due(&records, store, None) || !join_all(asked).await.contains(&true) {
-            return Ok(());
-        }
-
-        // A return to an earlier `per` is the way back to the data of that time.
-        let had_per = kept_declarations(&records, store).iter().any(|it| it.per == wanted.per);
-        if !had_per && !request.new_stores {
-            return Err(StoreChangeError::Replicated { store: store.clone(), setting: "`per`" });
+        match change {
+            PerChange::Harmless => return Ok(()),
+            PerChange::Strands if !request.new_stores => {
+                return Err(StoreChangeError::Replicated {
+                    store: store.clone(),
+                    setting: "`per`",
+                });
+            }
+            PerChange::Reported(node) if !request.new_stores => {
+                return Err(StoreChangeError::ReportedPer {
+                    store: store.clone(),
+                    name: self.name_of(node),
+                    command: request.command(),
+                });
+            }
+            PerChange::Strands | PerChange::Reported(_) | PerChange::Returns => {}
         }
 
         notes.push(format!(
             "store `{store}` last had replicas with another `per`, whose data is not moved; see: wattle store ls"
         ));
         Ok(())
+    }
+
+    /// The effect of `wanted` on a removed store whose `last` declaration is in a kept version.
+    async fn per_change_by_versions(
+        &self,
+        mesh: &Mesh,
+        store: &ComponentId,
+        last: &ProviderSpec,
+        wanted: &ManifestProvider,
+    ) -> PerChange {
+        let records = mesh.records();
+        let is_changed = last.replication.is_some() && last.per != wanted.per;
+        if !is_changed || !is_deletion_due(&records, store, None) {
+            return PerChange::Harmless;
+        }
+
+        // A leaf can't ask the other leaves.
+        let may_be_elsewhere =
+            !self.sees_all_members() && !is_deleted_since_declared(&records, store);
+        let view = mesh.view();
+        let eligible = view.nodes.values().filter(|node| carries(&node.about.labels, &last.on));
+        let asked = eligible.map(|node| self.stores.may_have_data(node.id, store));
+        if !may_be_elsewhere && !join_all(asked).await.contains(&true) {
+            PerChange::Harmless
+        } else if kept_declarations(&records, store).iter().any(|it| it.per == wanted.per) {
+            PerChange::Returns
+        } else {
+            PerChange::Strands
+        }
+    }
+
+    /// The same once no kept version has the store, so that only its replicas know their `per`.
+    async fn per_change_by_replicas(
+        &self,
+        store: &ComponentId,
+        wanted: &ManifestProvider,
+    ) -> PerChange {
+        let replicas = self.stores.replicas_by_node(store).await;
+        let (same, other): (Vec<_>, Vec<_>) =
+            replicas.into_iter().partition(|(_, per)| *per == wanted.per);
+        let Some((reporter, _)) = other.first() else { return PerChange::Harmless };
+
+        // A thief must neither hide the change, nor hold up the store without being named.
+        let is_trusted = |(node, _): &(NodeId, _)| {
+            self.state.mesh().is_none_or(|mesh| !mesh.rights().is_confined(*node))
+        };
+        if same.iter().any(is_trusted) {
+            PerChange::Returns
+        } else if other.iter().any(is_trusted) {
+            PerChange::Strands
+        } else {
+            PerChange::Reported(*reporter)
+        }
     }
 
     /// Whether `store` got its replicas from an update that has not succeeded. The last good manifest must still apply.

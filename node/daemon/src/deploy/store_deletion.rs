@@ -2,7 +2,7 @@
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{
-    App, AppVersion, ProviderSpec, RecordBody, RecordKey, StoreDeletion, StoreSite,
+    App, ProviderSpec, RecordBody, RecordKey, StoreDeletion, StoreSite,
 };
 use wattle_contracts::wire;
 use wattle_mesh_core::health::list;
@@ -150,12 +150,15 @@ pub(super) fn kept_declarations(
     records: &RecordSnapshot,
     store: &ComponentId,
 ) -> Vec<ProviderSpec> {
-    let specs = (0..AppVersion::EARLIER).filter_map(|slot| {
-        let record = records.get(&AppVersion::key(&store.app, slot))?;
-        let (_, version) = AppVersion::read(&record.key, &record.body)?;
-        version.record?.app()?.providers.get(&store.name).cloned()
-    });
-    specs.collect()
+    records.versions(&store.app).declarations(&store.name).map(|(_, spec)| spec.clone()).collect()
+}
+
+/// Whether a deletion of the whole `store` follows all kept versions that have it.
+pub(super) fn is_deleted_since_declared(records: &RecordSnapshot, store: &ComponentId) -> bool {
+    let declared = records.versions(&store.app).declarations(&store.name).map(|(at, _)| at).max();
+    let later = records.iter().filter(|record| Some(record.version.at) > declared);
+    let mut deletions = later.filter_map(|record| StoreDeletion::of(&record.key));
+    deletions.any(|known| known.store == *store && known.site.is_none())
 }
 
 /// Whether a kept version of the app has the store, and no such deletion follows the app's last change.

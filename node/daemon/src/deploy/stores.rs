@@ -77,6 +77,13 @@ pub(crate) enum StoreChangeError {
          reuse the name, remove the store from the app, and delete its data: wattle store rm {store}"
     )]
     Replicated { store: ComponentId, setting: &'static str },
+    /// In a hardened mesh, only a site says that a removed store had another `per`.
+    #[error(
+        "node {name} reports a replica of the removed store `{store}` with another `per`, so nothing was changed: declare the \
+         store as it was, give the new one another name, or delete the data: wattle store rm {store}. If the report is false \
+         (see: wattle help stolen-key): {command} --new-stores"
+    )]
+    ReportedPer { store: ComponentId, name: String, command: String },
     /// No node has a replica of a removed store any more.
     #[error(
         "all replicas of store `{store}` are lost, so nothing was changed: restore a node that had one, or continue with an \

@@ -3,7 +3,7 @@
 //! Believing one could hand the store to a thief, so a plan leaves them out. Ignoring one could start the store empty, so a
 //! plan that knows of no other data is refused, unless the records show that the store is new.
 
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::{
     Hardening, ProviderSpec, Record, RecordBody, RecordKey, Revoked, StoreInstance,
@@ -142,7 +142,7 @@ impl Deployer {
 }
 
 /// Whether the records of a hardened mesh show that `store` has never existed.
-fn is_new(records: &RecordSnapshot, store: &ComponentId) -> bool {
+pub(super) fn is_new(records: &RecordSnapshot, store: &ComponentId) -> bool {
     let Some(hardening) = records.get(&Hardening::key()) else { return false };
     let key = RecordKey::App(store.app.clone());
     let mut lost = records.lost(&key).filter_map(Record::app);
@@ -156,6 +156,11 @@ fn is_new(records: &RecordSnapshot, store: &ComponentId) -> bool {
         && !records.iter().any(may_drop_apps)
 }
 
+/// Whether the records show that `app` has never been declared.
+pub(super) fn is_new_app(records: &RecordSnapshot, app: &AppName) -> bool {
+    records.get(&RecordKey::App(app.clone())).is_none() && !records.iter().any(may_drop_apps)
+}
+
 /// Whether `record` may be a revocation with `--keep-nothing`, which leaves no trace of an operator's apps.
 fn may_drop_apps(record: &Record) -> bool {
     let RecordBody::Revocation(revocation) = &record.body else { return false };
@@ -164,5 +169,31 @@ fn may_drop_apps(record: &Record) -> bool {
         RecordKey::Revocation(Revoked::Admin(_)) => true,
         RecordKey::Revocation(Revoked::Operator(_)) => revocation.retained.is_empty(),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::id::OperatorKey;
+    use wattle_contracts::key::SigningKey;
+    use wattle_contracts::record::{Hlc, Revocation};
+
+    use super::*;
+
+    #[test]
+    fn only_a_revocation_that_may_have_kept_nothing_can_hide_an_app() {
+        let signer = SigningKey::from_seed([1; 32]).unwrap();
+        let revocation = |revoked, retained: &[&Record]| {
+            let retained = retained.iter().map(|record| record.fingerprint().unwrap()).collect();
+            let body = RecordBody::Revocation(Revocation { reason: String::new(), retained });
+            Record::sign(&signer, RecordKey::Revocation(revoked), Hlc::default(), body).unwrap()
+        };
+        let key = OperatorKey::from_bytes([2; 32]);
+        let of_node = revocation(Revoked::Node(NodeId::from_bytes([3; 32])), &[]);
+
+        assert!(!may_drop_apps(&of_node));
+        assert!(may_drop_apps(&revocation(Revoked::Operator(key), &[])));
+        assert!(!may_drop_apps(&revocation(Revoked::Operator(key), &[&of_node])));
+        assert!(may_drop_apps(&revocation(Revoked::Admin(key), &[&of_node])));
     }
 }

@@ -216,6 +216,31 @@ impl StoreAdmin {
         holders.map(|(node, _)| node).max()
     }
 
+    /// The reachable nodes that say that they have a replica of `store`, in either mode, each with the `per` of that data.
+    pub async fn replicas_by_node(&self, store: &ComponentId) -> BTreeMap<NodeId, Option<String>> {
+        let mut found = BTreeMap::new();
+        found.extend(self.own_replica(store).ok().flatten().map(|own| (self.state.id(), own.site)));
+
+        let view = self.state.view().unwrap_or_default();
+        let mut others: Vec<NodeId> = view.nodes.keys().copied().collect();
+        others.retain(|node| answers_transfers(&self.state, *node) && self.state.reads_0_4(*node));
+        if let Ok(client) = self.state.client() {
+            let client = client.about(store);
+            for (node, answer) in client.call_many(others, &Transfer::Replica, ANSWER_TIMEOUT).await
+            {
+                if let Ok(Answer::Site(site)) = answer {
+                    found.insert(node, site);
+                }
+            }
+        }
+        found.into_iter().map(|(node, site)| (node, site.map(|site| site.label))).collect()
+    }
+
+    pub(super) fn own_replica(&self, store: &ComponentId) -> anyhow::Result<Option<StoreInstance>> {
+        let merged = self.providers.each_side().instance_of_data(store)?;
+        Ok(merged.or_else(|| self.providers.replicas().instance_of_data(store)))
+    }
+
     async fn ask_for_home(&self, node: NodeId, store: &ComponentId) -> Option<NodeId> {
         match look_up(&self.state, node, store, &Transfer::Home).await? {
             Answer::Home(home) => home,

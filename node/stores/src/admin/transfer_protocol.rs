@@ -97,6 +97,8 @@ pub(super) enum Transfer {
     IsRestored,
     /// Whether the receiver has these versions of records, or later ones. It needs Wattle 0.4.
     HasRecords { versions: Vec<(RecordKey, Version)> },
+    /// The site of the receiver's replica, declared or not. Without one, it answers `Is(false)`. It needs Wattle 0.4.
+    Replica,
 }
 
 impl Transfer {
@@ -126,7 +128,8 @@ impl Transfer {
             | Self::HasData
             | Self::IsAt { .. }
             | Self::IsRestored
-            | Self::HasRecords { .. } => StoreSenders::Members,
+            | Self::HasRecords { .. }
+            | Self::Replica => StoreSenders::Members,
         }
     }
 }
@@ -151,6 +154,7 @@ pub(super) enum Answer {
     Keys(KeyPage),
     Records(Vec<Record>),
     Kept(Vec<bool>),
+    Site(Option<StoreSite>),
 }
 
 impl StoreAdmin {
@@ -266,6 +270,10 @@ impl StoreAdmin {
             Transfer::IsRestored => return Ok(Answer::Is(self.has_only_restored_records())),
             Transfer::HasRecords { versions } => {
                 return Ok(Answer::Is(self.has_records(&versions)));
+            }
+            Transfer::Replica => {
+                let replica = self.own_replica(store)?;
+                return Ok(replica.map_or(Answer::Is(false), |it| Answer::Site(it.site)));
             }
             Transfer::Holds => {
                 return Ok(Answer::Is(desired.homes().held_by(self.state.id(), store).is_some()));
