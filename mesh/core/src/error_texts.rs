@@ -6,9 +6,18 @@ use wattle_contracts::id::AppName;
 use wattle_contracts::wire::reasons::Reason;
 
 use crate::deployment::ReplicaTrouble;
+use crate::rights::Rights;
 
 /// The replacement of the details in a failure that a node announces.
 const AT_OWN_SITE: &str = "run `wattle status` at that node's site for the reason";
+
+/// The failure that a pilot reports to all sites, if the real one may contain one of its values, or the mesh is hardened.
+pub(crate) const AT_CENTRAL_SITE: &str = "run `wattle status` at a central site for the reason";
+
+/// Whether the reports of a node must quote no error of an app. All sites get them, unless it `is_leaf`.
+pub fn are_withheld(rights: &Rights, is_leaf: bool) -> bool {
+    rights.is_hardened() && !is_leaf
+}
 
 /// The replacement of an error that is in the log of `app`.
 pub fn see_log(app: &AppName) -> String {

@@ -2,14 +2,14 @@
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
-use wattle_mesh_core::error_texts::without_details;
+use wattle_mesh_core::error_texts::{are_withheld, without_details};
 
 use crate::state::NodeState;
 
 impl NodeState {
-    /// Whether its reports must quote no error of an app: it is at a hub of a hardened mesh, so all sites get them.
+    /// Whether the errors of its apps [`are_withheld`] from its reports.
     pub fn withholds_errors(&self) -> bool {
-        self.mesh().is_some_and(|mesh| mesh.rights().is_hardened() && !mesh.view().is_partial)
+        self.mesh().is_some_and(|mesh| are_withheld(&mesh.rights(), mesh.view().is_partial))
     }
 
     /// Removes the details from the `problem` of a replica, if `reader` may not hold its store in a hardened mesh.

@@ -2,6 +2,8 @@
 
 use wattle_contracts::wire;
 use wattle_tests::manifest::ManifestText;
+use wattle_tests::requirement::left_out;
+use wattle_tests::servers::Postgres;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use super::Chain;
@@ -82,4 +84,36 @@ async fn the_errors_of_the_offices_apps_stay_at_the_office() {
         apply(ManifestText::new(format!("app = 'books'\n{store}\n{AT_OFFICE}"))).await.refused();
     assert!(why.contains("no such table"), "{why}");
     gets_only(chain, "migration failed: run `wattle status`", "no such table").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_that_postgres_quotes_in_a_migration_stays_at_the_office() {
+    let chain = &Chain::start().await;
+    let Chain { mesh, office, .. } = chain;
+    let Some(postgres) = Postgres::start(mesh.folder()).await else {
+        let test = "a_value_that_postgres_quotes_in_a_migration_stays_at_the_office";
+        return left_out(test, "this machine has no PostgreSQL server");
+    };
+    let apply = async |more: &str| {
+        let server = format!("backend = 'postgres'\nsettings = {{ url = '{}' }}", postgres.url());
+        let store = format!("[provider.books]\ncontract = 'wattle:sql'\n{server}\n{AT_OFFICE}");
+        let file = mesh.write("app.toml", format!("app = 'books'\n{store}\n{more}"));
+        chain.as_admin(office, &["apply", file.to_str().unwrap()]).await
+    };
+
+    apply("").await.ok();
+    let password = mesh.write("password", "secret\n");
+    let put = ["secret", "put", "books/books", "password", "--file", password.to_str().unwrap()];
+    chain.as_admin(office, &put).await.ok();
+
+    let schema = mesh.folder().join("schema");
+    std::fs::create_dir(&schema).unwrap();
+    mesh.write("schema/0001_first.sql", "SELECT ('card-' || 4711)::integer;");
+    mesh.publisher().sign_beside(&schema).await;
+
+    let why = apply("migrations = 'schema'").await.refused();
+    assert!(why.contains("see: wattle logs books") && !why.contains("card-4711"), "{why}");
+    gets_only(chain, "migration failed", "card-4711").await;
+    let log = chain.as_admin(office, &["logs", "books", "--here"]).await.ok();
+    assert!(log.contains("card-4711"), "{log}");
 }

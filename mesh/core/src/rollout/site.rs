@@ -19,12 +19,10 @@ use super::kept::{Shelf, version_id};
 use super::unit::{can_run, is_isolated, site_label, unit_of};
 use super::window::{Postponed, zone_of};
 use super::{Declared, Outcome, Rollouts, on_trial};
+use crate::error_texts::AT_CENTRAL_SITE;
 
 /// Number of failed trials that a verdict remembers.
 const MAX_FAILED_TRIALS: usize = 8;
-
-/// The failure that a pilot reports to all sites, if the real one may contain one of its values, or the mesh is hardened.
-const WITHHELD_REASON: &str = "run `wattle status` at a central site for the reason";
 
 /// The trial in this node's unit.
 #[derive(Debug)]
@@ -279,7 +277,7 @@ impl SiteTrial {
         report
             .failure
             .is_some()
-            .then(|| PilotVerdict { failure: Some(WITHHELD_REASON.into()), ..report })
+            .then(|| PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report })
     }
 
     /// The result of the trial, as a pilot reports it.
@@ -291,7 +289,7 @@ impl SiteTrial {
         let trial = self.unit.trial(&version.id, version.retries);
         let mut report = PilotVerdict { trial, is_proven: false, failure: None };
         if self.setback.is_some() {
-            return Some(PilotVerdict { failure: Some(WITHHELD_REASON.into()), ..report });
+            return Some(PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report });
         }
 
         let outcome = match (self.target.subject, rollouts.outcome(app, update)) {
@@ -314,7 +312,7 @@ impl SiteTrial {
                 let is_private =
                     !self.newest.site.uses.is_empty() || rollouts.hardening().is_some();
                 report.failure =
-                    Some(if is_private { WITHHELD_REASON.into() } else { failure.why });
+                    Some(if is_private { AT_CENTRAL_SITE.into() } else { failure.why });
             }
             Outcome::Done => {
                 // A pilot without a reachable node for the changed components has proven nothing.

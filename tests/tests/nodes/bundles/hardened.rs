@@ -121,6 +121,7 @@ async fn a_tills_folder_has_nothing_of_another_shop_and_its_keys_open_nothing() 
     let logs = ["logs", "chain", "--site", "ship"];
     let said = office.verb(logs).await;
     assert!(said.code == Some(1) && said.stderr.contains("needs an operator's key"), "{said:#?}");
+    assert!(said.stderr.lines().any(|line| line.starts_with("wattle: ")), "{said:#?}");
     at_office(&logs).await.ok();
     at_office(&["bundle", "online", "north"]).await.ok();
     prints("packed", async || bundle(&north, "pack", &stick, &[]).await).await;
