@@ -23,9 +23,12 @@ Hardening can't be undone. These stop working:
   commands that read or change an app's data or messages without an operator's key, also on the node's own machine
   `wattle node backup` without a key, and access tokens without --at, except for metrics
   a site's messages whose subject none of its components may publish, also those that wait now (see: wattle message outbox)
+  the `origin` of a site's messages in an outbox that several sites share; give that outbox per = \"cell\"
   calls and values that pass through a third site, unless that is central
   labels that a node gives itself with --label; put them into its invitation
   nodes that are older than Wattle 0.4
+  the error texts of the office's timers and probes in `status` and `apply`; read them with `wattle logs`
+  the restore of a 0.3 backup in which messages wait, unless --from-site names its site
   a rollback at one site that stops the others, unless that site is a pilot that you named
 ";
 
