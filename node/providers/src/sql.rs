@@ -32,7 +32,9 @@ use crate::replication::Machine;
 
 pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
-pub use self::import::{APP_TABLES, FileImport, LINE_COLUMN, RowCounts, quoted};
+pub use self::import::{
+    APP_TABLES, FileImport, LINE_COLUMN, RowCounts, UNDELIVERED_TABLES, quoted,
+};
 pub use self::managed::Managed;
 pub use self::migrator::{MigrationPlan, Migrator, UncommittedMigrations};
 pub use self::queries_only::{QueriesOnly, ReaderTurns};

@@ -24,6 +24,9 @@ pub struct FileImport {
 pub const APP_TABLES: &str = "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual') \
                       AND name NOT GLOB 'sqlite_*' AND name NOT GLOB 'wattle_*'";
 
+/// The tables of the outbox whose messages are yet to be delivered.
+pub const UNDELIVERED_TABLES: [&str; 2] = ["wattle_outbox", "wattle_outbox_later"];
+
 /// The column with the line of each row in the operator's file.
 pub const LINE_COLUMN: &str = "wattle_line";
 

@@ -165,6 +165,15 @@ async fn a_sale_in_a_backup_of_0_3_is_booked_once_wherever_a_hardened_mesh_resto
     tokio::join!(upgrade(&mut office), upgrade(&mut north));
     announced(&office, &north).await;
     owner.run(&office, &["mesh", "harden", "--yes"]).await.ok();
+
+    // The shop's only data is that sale.
+    eventually("the shop's store does not count as empty", PATIENCE, async || {
+        let said = owner.run(&north, &["store", "restore", &backup, "chain/shop"]).await;
+        assert_eq!(said.code, Some(1), "{said:#?}");
+        holds(said.stderr.contains("messages wait in the outbox"), said)
+    })
+    .await;
+
     owner.run(&office, &["sql", "chain/books", "CREATE TABLE sales (sale)"]).await.ok();
     mesh.write("chain.toml", MANIFEST);
     owner.run(&office, &["apply", &file, "--at-once", "--wait", "0"]).await.ok();

@@ -15,7 +15,7 @@ use wattle_contracts::provider::{
     SqlRequest, SqlStatement, SqlValue, StoredValue,
 };
 use wattle_node_providers::pauses::check_bucket;
-use wattle_node_providers::sql::{APP_TABLES, Databases, mark_source};
+use wattle_node_providers::sql::{APP_TABLES, Databases, UNDELIVERED_TABLES, mark_source};
 use wattle_node_storage::state::IMPORT_JOURNAL;
 
 use super::format::{Record, Section};
@@ -129,7 +129,7 @@ pub(super) async fn overwrite(
     Ok(count)
 }
 
-/// Fails if the store has a key, a row or an object.
+/// Fails if the store has a key, a row, an object or a message that waits.
 pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Result<()> {
     let mut has_data = false;
     match contents {
@@ -146,6 +146,12 @@ pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Re
         Contents::Databases(all) => {
             for database in names_of(&**all)? {
                 has_data |= has_rows(&**all, &database).await?;
+                ensure!(
+                    !has_messages(&**all, &database).await?,
+                    "messages wait in the outbox of `{}`, so nothing was restored. Let them arrive (see: wattle message \
+                     outbox), or add --replace to delete them together with its data",
+                    store.id
+                );
             }
         }
         Contents::Containers(all) => {
@@ -188,6 +194,17 @@ pub(super) async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool
             // A virtual table that can't be scanned may have rows.
             Err(error) if error.kind != SqlErrorKind::Syntax => return Err(error.into()),
             _ => return Ok(true),
+        }
+    }
+    Ok(false)
+}
+
+async fn has_messages(all: &dyn Databases, database: &str) -> Result<bool> {
+    for table in UNDELIVERED_TABLES {
+        match all.run(database, query(format!("SELECT 1 FROM {table} LIMIT 1"))).await {
+            Ok(SqlReply::Rows(found)) if !found.rows.is_empty() => return Ok(true),
+            Err(error) if error.kind != SqlErrorKind::NoSuchTable => return Err(error.into()),
+            _ => {}
         }
     }
     Ok(false)

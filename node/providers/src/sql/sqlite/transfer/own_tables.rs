@@ -10,14 +10,11 @@ use wattle_mesh_core::outbox::{mark_restored_outbox, store_name_query};
 
 use super::{bind_row, has_rows};
 use crate::sql::migrator::{CREATE_TABLE, INSERT};
-use crate::sql::quoted;
+use crate::sql::{UNDELIVERED_TABLES, quoted};
 
 /// The outbox's tables, and then their indexes.
 const OUTBOX: &str = "SELECT name, sql, type = 'table' FROM sqlite_schema \
     WHERE tbl_name GLOB 'wattle_outbox*' AND type IN ('table', 'index') AND sql NOT NULL ORDER BY type DESC";
-
-/// The tables of the outbox whose messages are yet to be delivered.
-const UNDELIVERED: [&str; 2] = ["wattle_outbox", "wattle_outbox_later"];
 
 /// The migrations that the database in `file` has recorded.
 pub fn recorded_migrations(file: &Connection) -> Result<Vec<Migration>> {
@@ -47,7 +44,7 @@ pub fn record_migrations(file: &Connection, applied: &[Migration]) -> Result<()>
 pub fn drop_outbox(file: &Connection) -> Result<u64> {
     let mut undelivered = 0;
     for (name, _, _) in outbox_of(file)?.into_iter().filter(|(_, _, is_table)| *is_table) {
-        if UNDELIVERED.contains(&name.as_str()) {
+        if UNDELIVERED_TABLES.contains(&name.as_str()) {
             let count = format!("SELECT count(*) FROM {name}");
             undelivered += file.query_row(&count, [], |row| row.get::<_, i64>(0))?.unsigned_abs();
         }
