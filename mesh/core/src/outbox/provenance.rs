@@ -116,14 +116,15 @@ pub enum OriginRefusal {
     /// Its id or its bookmark could make real messages look like duplicates.
     #[error(
         "its id belongs to another node than {}, or to a database that may not be there. If the database has moved, \
-         its new home sends the message: drop this copy (rule: speaker)",
+         its new home sends the message: drop this copy. If it came with another store's backup, first check that the other \
+         store has delivered it, and that --from-site was right (rule: speaker)",
         .0.short()
     )]
     Id(NodeId),
     /// Its outbox is shared, and its id could make the messages of another store look like duplicates.
     #[error(
-        "its outbox is shared, and its id belongs to another store. Drop it, unless that store is no outbox any more and \
-         its data has moved here: then give this outbox `writers` at central sites only (rule: writers)"
+        "its outbox is shared, and its id belongs to another store. If this outbox has taken that one's place at a central \
+         site, give it `writers` at central sites only. Otherwise the message is forged or a copy: drop it (rule: writers)"
     )]
     BorrowedId,
 }
@@ -289,12 +290,13 @@ impl OriginCheck<'_> {
         // An honest node sends whatever its outbox has, so believing it is not enough.
         if let Some(outbox) = named.or(formers.outbox).filter(|_| self.rights.is_hardened()) {
             let grants = self.desired.message_grants();
+            let peer = (self.peer)(publisher);
             let mut owners = former.iter().copied().map(IdOwner::Store).chain(owner);
-            if !owners.all(|owner| grants.may_use_ids(outbox, owner)) {
+            if !owners.all(|owner| grants.may_use_ids(&peer, outbox, owner)) {
                 return Err(OriginRefusal::BorrowedId);
             }
-            if grants.is_exposed(outbox) {
-                origin.site.take_if(|site| !(self.peer)(publisher).is_at(site));
+            if grants.is_exposed(&peer, outbox) {
+                origin.site.take_if(|site| !peer.is_at(site));
             }
         }
 

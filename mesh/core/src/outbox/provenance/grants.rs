@@ -159,7 +159,7 @@ impl MessageGrants {
         };
         match self.stores.get(&outbox.store) {
             Some(versions) => versions.iter().any(serves),
-            None => peer.sites().any(|site| is_site(site.as_str())),
+            None => is_of_own_site(peer, outbox),
         }
     }
 
@@ -180,37 +180,42 @@ impl MessageGrants {
         self.stores.get(&store).is_none_or(|versions| versions.iter().any(serves))
     }
 
-    /// Whether the thief of another site than its server's can write the rows and the state of `outbox`.
+    /// Whether the thief of another site can write the rows and the state of `outbox`, which `peer` serves.
     ///
     /// The links don't tell, since a site can use those of any earlier version.
-    pub(super) fn is_exposed(&self, outbox: OutboxTag) -> bool {
-        self.is_shared(outbox) && !self.guarded.contains(&outbox.store)
+    pub(super) fn is_exposed(&self, peer: &MessagePeer, outbox: OutboxTag) -> bool {
+        self.is_shared(peer, outbox) && !self.guarded.contains(&outbox.store)
     }
 
     /// Whether the rows of `outbox` may have the ids of `owner`. The rights of their sender are checked apart from this.
-    pub(super) fn may_use_ids(&self, outbox: OutboxTag, owner: IdOwner) -> bool {
+    pub(super) fn may_use_ids(
+        &self,
+        peer: &MessagePeer,
+        outbox: OutboxTag,
+        owner: IdOwner,
+    ) -> bool {
         match owner {
-            _ if !self.is_shared(outbox) => true,
+            _ if !self.is_shared(peer, outbox) => true,
             IdOwner::Store(own) if own == outbox => true,
             // A thief may have written them before the outbox got its `writers`, so they must not be in use.
-            IdOwner::Store(other) => !self.is_exposed(outbox) && !self.is_declared(other),
+            IdOwner::Store(other) => !self.is_exposed(peer, outbox) && !self.is_declared(other),
             IdOwner::NodeLog(_) | IdOwner::Bookmarks(_) => false,
         }
     }
 
-    /// Whether `outbox` is not the instance of one site.
-    fn is_shared(&self, outbox: OutboxTag) -> bool {
-        let mut labels = self.versions_of(outbox).flat_map(|hosts| &hosts.per);
+    /// Whether `outbox` is not the instance of one site. A log still drains a store that is no outbox any more.
+    fn is_shared(&self, peer: &MessagePeer, outbox: OutboxTag) -> bool {
+        let Some(versions) = self.stores.get(&outbox.store) else {
+            return !is_of_own_site(peer, outbox);
+        };
+        let mut labels = versions.iter().flat_map(|hosts| &hosts.per);
         !has_site(outbox) || labels.any(|label| label != CellName::LABEL)
     }
 
     /// Whether a version in force has the instance `outbox`, or would give it to a site of that name.
     fn is_declared(&self, outbox: OutboxTag) -> bool {
-        self.versions_of(outbox).any(|hosts| hosts.per.is_some() == has_site(outbox))
-    }
-
-    fn versions_of(&self, outbox: OutboxTag) -> impl Iterator<Item = &Hosts> {
-        self.stores.get(&outbox.store).into_iter().flatten()
+        let mut versions = self.stores.get(&outbox.store).into_iter().flatten();
+        versions.any(|hosts| hosts.per.is_some() == has_site(outbox))
     }
 
     fn add_version(&mut self, desired: &DesiredState, app: &App, overrides: &[(LinkKey, Link)]) {
@@ -425,6 +430,10 @@ fn messaging_overrides(desired: &DesiredState) -> Vec<(LinkKey, Link)> {
 
 fn outbox_in<'a>(app: &'a App, spec: &ProviderSpec) -> Option<(&'a LocalName, &'a ProviderSpec)> {
     app.providers.get_key_value(spec.outbox.as_ref()?)
+}
+
+fn is_of_own_site(peer: &MessagePeer, outbox: OutboxTag) -> bool {
+    peer.sites().any(|site| OwnerTag::of_name(site.as_str()) == outbox.site)
 }
 
 fn has_site(outbox: OutboxTag) -> bool {

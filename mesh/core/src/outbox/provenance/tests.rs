@@ -374,6 +374,18 @@ outbox = "journal"
 }
 
 #[test]
+fn an_outbox_that_is_no_longer_declared_counts_as_shared_unless_it_is_of_its_senders_site() {
+    let id = message_id(&"chain".parse().unwrap(), &format!("{:024}@shop@south", 0), 1);
+    let stamped = Stamp { id, floor: 1, deadline: None, is_again: false }.wrap(b"tea");
+    for (site, is_accepted) in [("", false), ("some-region", false), ("hq", true)] {
+        let outbox = Some(OutboxTag::new("chain/journal", site));
+        let body = Stamp::wrap_formers(&Formers { outbox, ..Formers::default() }, stamped.clone());
+        let origin = Receiver::new(0, &hardened()).origin_of(0, "chain/chain", "events", body);
+        assert_eq!(origin.is_some(), is_accepted, "{site}");
+    }
+}
+
+#[test]
 fn a_bundle_confirms_only_messages_for_its_own_site() {
     let office = Receiver::new(0, &hardened());
     let mut outbox = Outbox::new(Config::default(), 1, [], []);
