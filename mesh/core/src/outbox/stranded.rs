@@ -311,6 +311,17 @@ fn left_rows(before: &App, after: &App) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, provider) in &before.providers {
         let Some(outbox) = &provider.outbox else { continue };
+        // No node serves the database any more, so its log ends at once.
+        if !after.providers.contains_key(outbox) {
+            warnings.push(format!(
+                "the outbox `{0}/{outbox}` is removed. Messages that wait in it are not delivered, and `wattle message \
+                 outbox` does not list them. Unless another outbox has a current copy of them, keep or declare this one as the \
+                 outbox of `{0}/{name}` until none is left",
+                before.name
+            ));
+            continue;
+        }
+
         let next = after.providers.get(name).filter(|next| next.outbox == provider.outbox);
         let change = match (&provider.kind, next.map(|next| &next.kind)) {
             (_, None) => "stops using",

@@ -193,6 +193,10 @@ fn a_provider_that_no_longer_allows_the_rows_of_its_outbox_is_reported() {
     ] {
         is_one_with(&warnings(&after), &["`chain/news` stops using the outbox `books`"]);
     }
+
+    let mut after = app("chain", &[&sales.replace("books", "archive")]);
+    after.providers.retain(|name, _| name.as_str() != "books");
+    is_one_with(&receiver_warnings(&before, Some(&after), []), &["`chain/books` is removed"]);
 }
 
 #[test]
