@@ -391,7 +391,7 @@ fn lacks_site(file: &File, app: Option<&App>, store: &ComponentId) -> bool {
         && head(file).is_some_and(|head| head.get("instance").is_none())
 }
 
-/// Says which site was assumed for such a backup. A hardened mesh has asked for it instead, if that matters.
+/// Warns of such a backup, unless the mesh is hardened, and so has asked for its site if that matters.
 async fn note_assumed_site(client: &Client) {
     if fetch_roster(client).await.is_ok_and(|roster| roster.hardening.is_none()) {
         eprintln!(

@@ -49,7 +49,7 @@ pub(crate) struct Restore {
     /// With a file: delete the data that the store has. By default, such a store is refused.
     #[arg(long, conflicts_with_all = ["before_version", "moment", "undo"])]
     replace: bool,
-    /// With a file from Wattle 0.3: the site at which it was taken, or `none` if the store had no `per`.
+    /// With a file from Wattle 0.3: the site whose store it was, or `none` if the store had no `per`.
     #[arg(id = flag::FROM_SITE, long = "from-site", value_name = "NAME|LABEL=VALUE", requires = "into", value_parser = SiteFlag::site_or_none)]
     from_site: Option<SiteFlag>,
     #[command(flatten)]

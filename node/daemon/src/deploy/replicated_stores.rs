@@ -27,10 +27,10 @@ enum PerChange {
     Harmless,
     /// Some have, but this is the way back to the data of an earlier time.
     Returns,
-    /// The store would start empty beside them.
-    Strands,
-    /// Only members whose word counts for one site report such replicas. This is one of them.
-    Reported(NodeId),
+    /// The store would start empty beside those with this `per`.
+    Strands(Option<String>),
+    /// Only members whose word counts for one site report such replicas. This is one of them, with its report.
+    Reported(NodeId, Option<String>),
 }
 
 impl Deployer {
@@ -102,22 +102,19 @@ impl Deployer {
             None => self.per_change_by_replicas(store, wanted).await,
         };
 
-        match change {
+        let refusal = match change {
             PerChange::Harmless => return Ok(()),
-            PerChange::Strands if !request.new_stores => {
-                return Err(StoreChangeError::Replicated {
-                    store: store.clone(),
-                    setting: "`per`",
-                });
+            PerChange::Returns => None,
+            PerChange::Strands(per) => {
+                Some(StoreChangeError::RemovedPer { store: store.clone(), per })
             }
-            PerChange::Reported(node) if !request.new_stores => {
-                return Err(StoreChangeError::ReportedPer {
-                    store: store.clone(),
-                    name: self.name_of(node),
-                    command: request.command(),
-                });
+            PerChange::Reported(reporter, per) => {
+                let name = self.name_of(reporter);
+                Some(StoreChangeError::ReportedPer { store: store.clone(), per, reporter, name })
             }
-            PerChange::Strands | PerChange::Reported(_) | PerChange::Returns => {}
+        };
+        if let Some(refusal) = refusal.filter(|_| !request.new_stores) {
+            return Err(refusal);
         }
 
         notes.push(format!(
@@ -151,7 +148,7 @@ impl Deployer {
         } else if kept_declarations(&records, store).iter().any(|it| it.per == wanted.per) {
             PerChange::Returns
         } else {
-            PerChange::Strands
+            PerChange::Strands(last.per.clone())
         }
     }
 
@@ -164,7 +161,7 @@ impl Deployer {
         let replicas = self.stores.replicas_by_node(store).await;
         let (same, other): (Vec<_>, Vec<_>) =
             replicas.into_iter().partition(|(_, per)| *per == wanted.per);
-        let Some((reporter, _)) = other.first() else { return PerChange::Harmless };
+        let Some((reporter, reported)) = other.first() else { return PerChange::Harmless };
 
         // A thief must neither hide the change, nor hold up the store without being named.
         let is_trusted = |(node, _): &(NodeId, _)| {
@@ -172,10 +169,10 @@ impl Deployer {
         };
         if same.iter().any(is_trusted) {
             PerChange::Returns
-        } else if other.iter().any(is_trusted) {
-            PerChange::Strands
+        } else if let Some((_, per)) = other.iter().find(|report| is_trusted(report)) {
+            PerChange::Strands(per.clone())
         } else {
-            PerChange::Reported(*reporter)
+            PerChange::Reported(*reporter, reported.clone())
         }
     }
 

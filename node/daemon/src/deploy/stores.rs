@@ -77,13 +77,22 @@ pub(crate) enum StoreChangeError {
          reuse the name, remove the store from the app, and delete its data: wattle store rm {store}"
     )]
     Replicated { store: ComponentId, setting: &'static str },
-    /// In a hardened mesh, only a site says that a removed store had another `per`.
+    /// A removed store would start empty beside its replicas.
     #[error(
-        "node {name} reports a replica of the removed store `{store}` with another `per`, so nothing was changed: declare the \
-         store as it was, give the new one another name, or delete the data: wattle store rm {store}. If the report is false \
-         (see: wattle help stolen-key): {command} --new-stores"
+        "`per` of the replicated store `{store}` can't change, so nothing was changed: it last had {}. To keep the data, \
+         declare it like that beside a store with another name, and export and import it. To reuse the name, delete the \
+         data: wattle store rm {store}. If this is the way back to the `per` of earlier data, add --new-stores",
+        per_text(per.as_deref())
     )]
-    ReportedPer { store: ComponentId, name: String, command: String },
+    RemovedPer { store: ComponentId, per: Option<String> },
+    /// The same in a hardened mesh, by the word of a node that is not central.
+    #[error(
+        "node {name} reports a replica of the removed store `{store}` with {}, so nothing was changed. To keep the data, \
+         declare it like that beside a store with another name, and export and import it. To reuse the name, delete the \
+         data: wattle store rm {store}. If the report is false (see: wattle help stolen-key): wattle access revoke {reporter}",
+        per_text(per.as_deref())
+    )]
+    ReportedPer { store: ComponentId, per: Option<String>, reporter: NodeId, name: String },
     /// No node has a replica of a removed store any more.
     #[error(
         "all replicas of store `{store}` are lost, so nothing was changed: restore a node that had one, or continue with an \
@@ -126,9 +135,14 @@ pub(crate) enum StoreChangeError {
     /// The app would use another store, without the data of the present one.
     #[error(
         "this would replace store `{store}` with `{by}` and leave its data behind, so nothing was changed: declare both \
-         and copy the data (wattle store copy --switch), or continue without it: {command} --new-stores"
+         and copy the data (wattle store copy; for keys, with --switch). Once the new store has all that it needs: {command} \
+         --new-stores"
     )]
     Replaced { store: ComponentId, by: ComponentId, command: String },
+}
+
+fn per_text(per: Option<&str>) -> String {
+    per.map_or_else(|| "no `per`".into(), |label| format!("per = \"{label}\""))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,8 +19,8 @@ use super::load::extract;
 enum SourceError {
     #[error(
         "messages wait in this backup of `{0}`, and it does not name its site, so nothing was restored: they could be \
-         booked twice. Run `wattle store restore` with --from-site and the site at which the backup was taken, or with \
-         --from-site none if the store had no `per` then"
+         booked twice. Run `wattle store restore` with --from-site and the site whose store it was. If the store had no `per` \
+         then, write --from-site none"
     )]
     Unknown(ComponentId),
     #[error("the backup is of {0}, so nothing was restored: leave out --from-site")]
