@@ -30,8 +30,10 @@ pub struct MessageGrants {
     outlets: BTreeSet<ComponentId>,
     /// The databases that are outboxes.
     stores: BTreeMap<OwnerTag, Vec<Hosts>>,
-    /// Those of them whose [`Writers::are_central`].
+    /// The databases whose [`Writers::are_central`]. A log still drains one that is no outbox any more, so all are listed.
     guarded: BTreeSet<OwnerTag>,
+    /// The databases whose instances can span sites, since their `per` is another label than `cell`.
+    spanning: BTreeSet<OwnerTag>,
 }
 
 /// One way in which messages enter the mesh.
@@ -203,13 +205,14 @@ impl MessageGrants {
         }
     }
 
-    /// Whether `outbox` is not the instance of one site. A log still drains a store that is no outbox any more.
+    /// Whether `outbox` may be anything but the instance of one site.
     fn is_shared(&self, peer: &MessagePeer, outbox: OutboxTag) -> bool {
-        let Some(versions) = self.stores.get(&outbox.store) else {
-            return !is_of_own_site(peer, outbox);
+        let is_of_site = if self.stores.contains_key(&outbox.store) {
+            has_site(outbox)
+        } else {
+            is_of_own_site(peer, outbox)
         };
-        let mut labels = versions.iter().flat_map(|hosts| &hosts.per);
-        !has_site(outbox) || labels.any(|label| label != CellName::LABEL)
+        !is_of_site || self.spanning.contains(&outbox.store)
     }
 
     /// Whether a version in force has the instance `outbox`, or would give it to a site of that name.
@@ -245,11 +248,6 @@ impl MessageGrants {
             let tag = tag_in(app, store);
             self.stores.entry(tag).or_default().push(Hosts::of_provider(database));
 
-            let writers = Writers::of(desired, &id_in(app, store));
-            if desired.hardening().is_some_and(|hardening| writers.are_central(hardening)) {
-                self.guarded.insert(tag);
-            }
-
             // The app writes the rows by itself.
             let provider = id_in(app, name);
             if !linked.contains(&provider) {
@@ -258,6 +256,7 @@ impl MessageGrants {
             }
         }
 
+        self.add_databases(desired, app);
         self.add_brokers(app);
         for name in app.subscriptions.iter().map(|spec| &spec.component) {
             let hosts = app.components.get(name).map(Hosts::of_component);
@@ -296,6 +295,19 @@ impl MessageGrants {
             .map(|(store, database)| grant.clone().delivered_by(tag_in(app, store), database));
         self.publishers.push(grant);
         self.publishers.extend(rows);
+    }
+
+    /// Notes who can write the databases of `app`.
+    fn add_databases(&mut self, desired: &DesiredState, app: &App) {
+        for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_sql()) {
+            let writers = Writers::of(desired, &id_in(app, name));
+            if desired.hardening().is_some_and(|hardening| writers.are_central(hardening)) {
+                self.guarded.insert(tag_in(app, name));
+            }
+            if spec.per.as_ref().is_some_and(|label| label != CellName::LABEL) {
+                self.spanning.insert(tag_in(app, name));
+            }
+        }
     }
 
     /// Adds the outlets of `app`, and the messages that its brokers bring.

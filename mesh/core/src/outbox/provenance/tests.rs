@@ -377,11 +377,17 @@ outbox = "journal"
 fn an_outbox_that_is_no_longer_declared_counts_as_shared_unless_it_is_of_its_senders_site() {
     let id = message_id(&"chain".parse().unwrap(), &format!("{:024}@shop@south", 0), 1);
     let stamped = Stamp { id, floor: 1, deadline: None, is_again: false }.wrap(b"tea");
-    for (site, is_accepted) in [("", false), ("some-region", false), ("hq", true)] {
+    let per_city = "[provider.journal]\ncontract = \"wattle:sql\"\nper = \"city\"\n";
+    for (more, site, is_accepted) in
+        [("", "", false), ("", "some-region", false), ("", "hq", true), (per_city, "hq", false)]
+    {
+        let mut records = hardened();
+        records[SITES.len()] = declared(&(CHAIN.to_owned() + more), 1);
+
         let outbox = Some(OutboxTag::new("chain/journal", site));
         let body = Stamp::wrap_formers(&Formers { outbox, ..Formers::default() }, stamped.clone());
-        let origin = Receiver::new(0, &hardened()).origin_of(0, "chain/chain", "events", body);
-        assert_eq!(origin.is_some(), is_accepted, "{site}");
+        let origin = Receiver::new(0, &records).origin_of(0, "chain/chain", "events", body);
+        assert_eq!(origin.is_some(), is_accepted, "{more} {site}");
     }
 }
 

@@ -132,6 +132,7 @@ pub(super) async fn overwrite(
 /// Fails if the store has a key, a row, an object or a message that waits.
 pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Result<()> {
     let mut has_data = false;
+    let mut is_sending = false;
     match contents {
         Contents::Keys => {
             let mut cursor = None;
@@ -146,12 +147,7 @@ pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Re
         Contents::Databases(all) => {
             for database in names_of(&**all)? {
                 has_data |= has_rows(&**all, &database).await?;
-                ensure!(
-                    !has_messages(&**all, &database).await?,
-                    "messages wait in the outbox of `{}`, so nothing was restored. Let them arrive (see: wattle message \
-                     outbox), or add --replace to delete them together with its data",
-                    store.id
-                );
+                is_sending |= has_messages(&**all, &database).await?;
             }
         }
         Contents::Containers(all) => {
@@ -163,6 +159,12 @@ pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Re
     ensure!(
         !has_data,
         "`{}` has data, so nothing was restored; to delete that data, add --replace",
+        store.id
+    );
+    ensure!(
+        !is_sending,
+        "messages wait in the outbox of `{}` (see: wattle message outbox) or are scheduled there (table \
+         `wattle_outbox_later`), so nothing was restored; to delete them, add --replace",
         store.id
     );
     Ok(())
