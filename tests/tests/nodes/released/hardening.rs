@@ -122,6 +122,11 @@ async fn a_chain_of_0_3_is_upgraded_and_hardened_while_it_sells() {
     .await;
 
     // An office from before the hardening does not replace it, and gets it back from a till.
+    eventually("the till that was off has the hardening", PATIENCE, async || {
+        let roster = south.api("/v1/sites").await;
+        holds(roster["hardening"].is_object(), roster)
+    })
+    .await;
     north.kill();
     south.kill();
     restore(&mut office, &backup).await;
