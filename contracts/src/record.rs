@@ -16,6 +16,7 @@ mod drain_report;
 mod followers;
 mod from_node;
 mod grant;
+mod handler;
 mod hardening;
 mod home_claims;
 mod in_text;
@@ -30,6 +31,7 @@ mod open;
 mod open_app;
 mod operator;
 mod path_pattern;
+mod probation;
 mod publisher;
 mod queue_limits;
 mod replica_range;
@@ -79,6 +81,7 @@ pub use grant::{
     allowed_addresses, check_socket_pattern, host_matches, hosts_allow, hosts_allow_socket,
     is_local_address, is_loopback_target, plain, socket_matches,
 };
+pub use handler::{ComponentHandlers, Handler, HandlerKey, Work};
 pub use hardening::Hardening;
 pub use home_claims::{HomeClaims, HomeRole, StoreInstance, StoreSite};
 pub use key::{RecordKey, RecordKeyError};
@@ -91,6 +94,7 @@ pub use offline_site::{OfflineSite, SiteInvitation, SiteLine};
 pub use open::{Kept, Open, OtherKey, Right};
 pub use operator::{Accepted, Admin, MembershipRecord, Operator, OperatorsOnlyPolicy};
 pub use path_pattern::PathPattern;
+pub use probation::{Doubt, Probation};
 pub use publisher::{Publisher, PublisherRule, SignedComponent};
 pub use queue_limits::{QueueLimits, Retention};
 pub use replica_range::ReplicaRange;

@@ -13,6 +13,7 @@ mod instances;
 mod key_value;
 mod latency;
 mod messages;
+mod outcomes;
 mod producer;
 mod session;
 mod shared;
@@ -39,6 +40,7 @@ use self::exports::Exports;
 use self::http::{Handler, SpinRoutes};
 use self::instances::{Instances, Seat};
 pub use self::latency::LatencyHistogram;
+pub use self::outcomes::HandlerCalls;
 pub(crate) use self::shared::Shared;
 pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};
@@ -343,6 +345,7 @@ impl Actor {
         results: &mut [Val],
     ) -> Result<(), CallError> {
         let _in_flight = self.shared.enter()?;
+        let counter = self.shared.outcomes.of_call(&context.source);
         let mut seat = self.instances.seat(&self.shared, context)?;
         let deadline = seat.state()?.deadline();
         let called = self.in_time(deadline, async {
@@ -363,7 +366,9 @@ impl Actor {
             *result = Val::Result(Ok(None));
             return Ok(());
         }
-        self.outcome(seat, export, called)
+        let outcome = self.outcome(seat, export, called);
+        counter.inspect(|counter| counter.add(&outcome));
+        outcome
     }
 
     /// [`Actor::run`] behind a pointer. The node handles HTTP requests in the same future, which is
@@ -390,6 +395,7 @@ impl Actor {
         R: ComponentNamedList + Lift + Send + Sync + 'static,
     {
         let _in_flight = self.shared.enter()?;
+        let counter = self.shared.outcomes.of_call(&context.source);
         let mut seat = self.instances.seat(&self.shared, context)?;
         let deadline = seat.state()?.deadline();
         let called = self.in_time(deadline, async {
@@ -398,7 +404,9 @@ impl Actor {
             function.call_async(&mut seat.store, arguments).await
         });
         let called = called.await;
-        self.outcome(seat, export, called)
+        let outcome = self.outcome(seat, export, called);
+        counter.inspect(|counter| counter.add(&outcome));
+        outcome
     }
 
     /// Runs `call` until the deadline. On a deterministic engine, the polling caller enforces the

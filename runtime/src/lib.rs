@@ -26,7 +26,7 @@ pub mod value;
 
 pub use actor::{
     Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, FailedCall,
-    LatencyHistogram, Measures,
+    HandlerCalls, LatencyHistogram, Measures,
 };
 pub use adapters::Adapter;
 pub use bind::{BindError, UnsupportedImport};

@@ -16,6 +16,7 @@ mod later;
 mod load;
 mod messages;
 mod migrations;
+mod outcomes;
 mod outputs;
 mod pace;
 mod receive;
@@ -191,6 +192,7 @@ pub(crate) enum Wake {
     Updates,
     Measure,
     Backlog,
+    Outcomes,
     Homes,
     Replica(Box<StoreInstance>),
     /// The relays of outboxes in databases are due.
@@ -235,6 +237,7 @@ pub(crate) struct Machine {
     shutdown: Option<shutdown::Shutdown>,
     messages: messages::Messages,
     backlog: backlog::SimBacklog,
+    outcomes: outcomes::SimOutcomes,
     receiving: receive::Receiving,
     relays: relays::SimRelays,
     later: later::SimLater,
@@ -319,6 +322,7 @@ impl Machine {
             shutdown: None,
             messages: messages::Messages::load(kept, settings.outbox.clone(), cx.wall),
             backlog: backlog::SimBacklog::default(),
+            outcomes: outcomes::SimOutcomes::default(),
             receiving: receive::Receiving::load(kept),
             relays: relays::SimRelays::default(),
             later: later::SimLater::default(),
@@ -377,6 +381,7 @@ impl Machine {
             Wake::Updates => self.step_updates(cx),
             Wake::Measure => self.measure(cx),
             Wake::Backlog => self.sample_backlog(cx),
+            Wake::Outcomes => self.sample_outcomes(cx),
             Wake::Relays => self.step_relays(false, cx),
             Wake::Later => self.step_later(cx),
             Wake::Homes => self.step_homes(cx),

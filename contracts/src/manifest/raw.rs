@@ -350,7 +350,7 @@ pub(super) struct RawUpdate {
     pub(super) deadline: Option<Text>,
     /// A path of the app whose response must have a status below 400.
     pub(super) probe: Option<Text>,
-    /// The share of calls that may fail. Default: "50%" of at least 30 calls.
+    /// The share of calls that may fail, whether or not the previous version fails too. Default: no fixed limit.
     pub(super) max_errors: Option<Text>,
     /// The share of nodes in the first wave, such as "10%". Default: one node.
     pub(super) canary: Option<Text>,
@@ -361,6 +361,10 @@ pub(super) struct RawUpdate {
     #[serde(default)]
     #[schemars(schema_with = "schema::selector")]
     pub(super) first: RawSelector,
+    /// The time for which those sites must run it before the others begin, such as "1d".
+    pub(super) pilot_time: Option<Text>,
+    /// The number of calls that must succeed at each of those sites before the others begin.
+    pub(super) pilot_successes: Option<Spanned<u32>>,
     /// The hours in which a site switches to a new version. Default: any time.
     pub(super) window: Option<RawWindow>,
 }

@@ -47,7 +47,13 @@ pub(super) fn policy(
         },
         first: super::parse::selector(at, &raw.first)?,
         window: super::window::window(at, manifest)?,
+        pilot_time_millis: match &raw.pilot_time {
+            Some(text) => Some(millis(at, text, UpdatePolicy::MAX_PILOT_TIME)?),
+            None => None,
+        },
+        pilot_successes: raw.pilot_successes.as_ref().map_or(0, |number| *number.get_ref()),
     };
+    check_pilot_run(at, manifest, &policy)?;
     if let Some(path) = &raw.probe {
         check_probe(at, path, &policy, routes)?;
     }
@@ -59,6 +65,36 @@ pub(super) fn policy(
         return Err(at.error(text.span(), message));
     }
     Ok(policy)
+}
+
+/// Whether the app is updated site by site.
+pub(super) fn has_sites(manifest: &RawManifest) -> bool {
+    manifest.component.values().any(|one| one.per.is_some())
+        || manifest.provider.values().any(|one| one.per.is_some())
+}
+
+fn check_pilot_run(
+    at: Text<'_>,
+    manifest: &RawManifest,
+    policy: &UpdatePolicy,
+) -> Result<(), ManifestError> {
+    let raw = &manifest.update;
+    let successes = raw.pilot_successes.as_ref().map(Spanned::span);
+    let Some(span) = raw.pilot_time.as_ref().map(Spanned::span).or(successes) else {
+        return Ok(());
+    };
+
+    if !has_sites(manifest) {
+        let message = "this is required of a pilot site, and the app has no sites: add `per = \"cell\"` to its \
+                       components, or use `healthy_after`";
+        return Err(at.error(span, message));
+    }
+    if policy.first.is_empty() {
+        let message = "this is required of a pilot, and the app has none: name one, as in \
+                       `first = { cell = \"north\" }`";
+        return Err(at.error(span, message));
+    }
+    Ok(())
 }
 
 fn check_probe(
@@ -116,6 +152,12 @@ pub(super) fn write(out: &mut String, policy: &UpdatePolicy) -> fmt::Result {
         }
     }
     super::write::selector(out, "first", &policy.first)?;
+    if let Some(millis) = policy.pilot_time_millis {
+        writeln!(out, "pilot_time = \"{}\"", format_millis(millis))?;
+    }
+    if policy.pilot_successes > 0 {
+        writeln!(out, "pilot_successes = {}", policy.pilot_successes)?;
+    }
     if let Some(window) = &policy.window {
         super::window::write(out, window)?;
     }
@@ -162,13 +204,28 @@ revert = "manual"
             canary_percent: Some(10),
             is_manual: true,
             first: [("cell".into(), "north".into())].into(),
-            window: None,
+            ..UpdatePolicy::default()
         };
         assert_eq!(manifest.update, expected);
         assert_eq!(manifest.to_string(), SHOP);
         let (plain, _) = SHOP.split_once("\n[update]").unwrap();
         let manifest = Manifest::parse("app.toml", plain).unwrap();
         assert_eq!((&manifest.update, &*manifest.to_string()), (&UpdatePolicy::default(), plain));
+    }
+
+    #[test]
+    fn a_pilots_run_is_read_and_written_and_needs_sites_and_a_pilot() {
+        let run = SHOP.replace("revert", "pilot_time = \"1d\"\npilot_successes = 50\nrevert");
+        let error = |text: &str| Manifest::parse("app.toml", text).unwrap_err().message;
+        assert!(error(&run).contains("has no sites"));
+
+        let sited = run.replace("web.wasm\"\n", "web.wasm\"\nper = \"cell\"\n");
+        let manifest = Manifest::parse("app.toml", &sited).unwrap();
+        assert_eq!(manifest.update.pilot_time().as_secs(), 24 * 3600);
+        assert_eq!(manifest.update.pilot_successes, 50);
+        let written = Manifest::parse("app.toml", &manifest.to_string()).unwrap();
+        assert_eq!(written.update, manifest.update);
+        assert!(error(&sited.replace("first", "# first")).contains("has none"));
     }
 
     #[test]

@@ -21,9 +21,7 @@ pub(super) fn window(
     let Some(raw) = &manifest.update.window else { return Ok(None) };
     let RawWindow { cron, open_for, zone, latest } = raw;
 
-    let has_sites = manifest.component.values().any(|one| one.per.is_some())
-        || manifest.provider.values().any(|one| one.per.is_some());
-    if !has_sites {
+    if !super::update::has_sites(manifest) {
         let message = "a window opens site by site, and this app has no sites: add `per = \"cell\"` to its \
                        components, or remove `window`";
         return Err(at.error(cron.span(), message));

@@ -227,7 +227,7 @@ impl App {
             || self.private
             || self.binds_subjects()
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
-            || self.update.as_ref().is_some_and(|update| update.policy.window.is_some())
+            || self.update.as_ref().is_some_and(|update| update.policy.needs_release_0_4())
     }
 
     /// Whether the app uses anything that a node of version 0.2 would misread or ignore.

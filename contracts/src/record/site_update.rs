@@ -221,7 +221,7 @@ pub struct PilotVerdicts {
 }
 
 /// The result of a trial at a pilot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PilotVerdict {
     /// The id of the [trial](SiteVersion::trial).
     pub trial: String,
@@ -231,6 +231,12 @@ pub struct PilotVerdict {
     /// The reason why it has failed there, if it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// Whether that failure is provisional.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
+    /// The number of times that the version has [returned](super::Probation::returns) there.
+    #[serde(default, skip_serializing_if = "super::probation::is_zero")]
+    pub returns: u32,
 }
 
 impl PilotVerdicts {
@@ -293,7 +299,8 @@ mod tests {
     #[test]
     fn a_pilot_reports_in_a_record_of_its_own_kind() {
         let key = SigningKey::from_seed([6; 32]).unwrap();
-        let verdict = PilotVerdict { trial: "0f.0@north".into(), is_proven: true, failure: None };
+        let verdict =
+            PilotVerdict { trial: "0f.0@north".into(), is_proven: true, ..Default::default() };
         let report = PilotVerdicts { apps: [("shop".parse().unwrap(), verdict)].into() };
         let (about, body) = report.to_record(NodeId::from_bytes(key.public()));
         assert!(about.to_string().starts_with("other/pilot-verdict/member/latest/"));

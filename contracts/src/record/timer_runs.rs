@@ -42,11 +42,17 @@ pub struct TimerRun {
     /// The error, if the run failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// The number of calls in a row that have failed in the streak, up to [`TimerRun::MAX_FAILED`].
+    #[serde(default, skip_serializing_if = "super::probation::is_zero")]
+    pub failed: u32,
 }
 
 impl TimerRun {
     /// The maximum length of a failure message, in bytes. The runs of all of an app's timers share one record.
     const MAX_FAILURE_BYTES: usize = 100;
+
+    /// The largest count of failed calls.
+    pub const MAX_FAILED: u32 = 9;
 
     /// Truncates a failure message and puts it on one line.
     pub fn short_failure(why: &str) -> String {
@@ -93,7 +99,8 @@ mod tests {
         let at = UnixMillis(millis);
         let failure = failure.map(TimerRun::short_failure);
         let (count, ended) = (u32::MAX, Some(at));
-        TimerRun { planned: at, first: at, count, began: at, ended, interrupted: false, failure }
+        let (interrupted, failed) = (false, TimerRun::MAX_FAILED);
+        TimerRun { planned: at, first: at, count, began: at, ended, interrupted, failure, failed }
     }
 
     #[test]

@@ -106,7 +106,7 @@ pub struct UpdatePolicy {
     /// The path of a health check request that a new component must pass before it replaces the previous one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<String>,
-    /// The percentage of calls that may fail. By default half may, once there are many calls.
+    /// The percentage of calls that may fail. Without it, the version is only compared with the previous one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_errors_percent: Option<u8>,
     /// The percentage of nodes that update first. By default it is one node.
@@ -121,6 +121,12 @@ pub struct UpdatePolicy {
     /// The hours in which a site begins the new version; `None` for any time. Needs Wattle 0.4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
+    /// The time for which a pilot must run the version before the other sites begin, in milliseconds. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pilot_time_millis: Option<u64>,
+    /// The number of its calls that must succeed there. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "super::probation::is_zero")]
+    pub pilot_successes: u32,
 }
 
 impl Default for UpdatePolicy {
@@ -134,6 +140,8 @@ impl Default for UpdatePolicy {
             is_manual: false,
             first: LabelSelector::new(),
             window: None,
+            pilot_time_millis: None,
+            pilot_successes: 0,
         }
     }
 }
@@ -144,6 +152,30 @@ impl UpdatePolicy {
 
     /// The maximum value of `healthy_after`.
     pub const MAX_HEALTHY_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+    /// The maximum value of `pilot_time`.
+    pub const MAX_PILOT_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+
+    /// The time for which a pilot must run the version.
+    pub fn pilot_time(&self) -> Duration {
+        Duration::from_millis(self.pilot_time_millis.unwrap_or(0)).min(Self::MAX_PILOT_TIME)
+    }
+
+    /// Whether a pilot must run the version for a time, or for a number of successes.
+    pub fn has_pilot_run(&self) -> bool {
+        self.pilot_time_millis.is_some() || self.pilot_successes > 0
+    }
+
+    /// This policy without such a requirement.
+    #[must_use]
+    pub fn without_pilot_run(self) -> Self {
+        Self { pilot_time_millis: None, pilot_successes: 0, ..self }
+    }
+
+    /// Whether a node of version 0.3 would ignore a part of it.
+    pub fn needs_release_0_4(&self) -> bool {
+        self.window.is_some() || self.has_pilot_run()
+    }
 
     /// The time that a component must run on a node to count as healthy.
     pub fn healthy_after(&self) -> Duration {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{OtherKey, Record, RecordBody, RecordKey, ReportKind, SiteVerdict, TimerRun};
+use super::{
+    Doubt, OtherKey, Probation, Record, RecordBody, RecordKey, ReportKind, SiteVerdict, TimerRun,
+};
 use crate::id::{AppName, LocalName, NodeId};
 use crate::trust::UnixMillis;
 
@@ -40,7 +42,8 @@ pub struct UpdateVerdict {
     /// over to the next update, in which they may be the previous version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rejected: BTreeSet<String>,
-    /// Whether the node has seen the version proven on all [pilots](super::Update::pilots).
+    /// Whether the node has seen the version proven on all [pilots](super::Update::pilots), or has seen its site finish
+    /// its [run as a pilot](super::UpdatePolicy::has_pilot_run).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_piloted: bool,
     /// Whether files of the new version are arriving at the node. The deadline does not run meanwhile.
@@ -49,6 +52,9 @@ pub struct UpdateVerdict {
     /// The findings about the node's site, if the update goes site by site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<Box<SiteVerdict>>,
+    /// The findings about the outcomes of the version's handlers.
+    #[serde(default, skip_serializing_if = "Probation::is_empty")]
+    pub probation: Probation,
 }
 
 impl UpdateVerdict {
@@ -65,6 +71,7 @@ impl UpdateVerdict {
             is_piloted: false,
             is_receiving: false,
             site: None,
+            probation: Probation::default(),
         }
     }
 }
@@ -81,12 +88,41 @@ pub struct UpdateFailure {
     pub node: NodeId,
     /// A description for operators.
     pub why: String,
+    /// Whether the outcomes of a handler have shown it, which they may do long after the deadline.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_outcomes: bool,
+    /// The doubt about it, while the rollback is provisional.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<Doubt>,
 }
 
 impl UpdateFailure {
     /// Creates a failure. The message is truncated, because the verdicts of all apps share one record.
     pub fn new(at: UnixMillis, node: NodeId, why: &str) -> Self {
-        Self { at, node, why: TimerRun::one_line(why, MAX_FAILURE_BYTES) }
+        let why = TimerRun::one_line(why, MAX_FAILURE_BYTES);
+        Self { at, node, why, is_from_outcomes: false, doubt: None }
+    }
+
+    /// Whether it was provisional, and the version has returned since. `returns` is the largest count in any verdict.
+    pub fn is_withdrawn(&self, returns: u32) -> bool {
+        self.doubt.is_some_and(|doubt| doubt.returns < returns)
+    }
+
+    /// The first of the failures in `verdicts` that are not withdrawn, and for which `counts` holds. A final one comes
+    /// before any that is provisional.
+    pub fn standing<'a>(
+        verdicts: impl IntoIterator<Item = &'a UpdateVerdict>,
+        counts: impl Fn(&Self) -> bool,
+    ) -> Option<&'a Self> {
+        let mut returns = 0;
+        let mut failures = Vec::new();
+        for verdict in verdicts {
+            returns = returns.max(verdict.probation.returns);
+            failures.extend(&verdict.failure);
+        }
+
+        let standing = failures.into_iter().filter(|one| !one.is_withdrawn(returns) && counts(one));
+        standing.min_by_key(|one| (one.doubt.is_some(), *one))
     }
 }
 

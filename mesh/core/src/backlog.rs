@@ -28,6 +28,12 @@ const LABEL: &str = "wattle.backlog.";
 /// no backlog in it.
 const LOST_LABEL: &str = "wattle.backlog.lost.";
 
+/// The prefix of the label with the age of an app's oldest message. A node of 0.3 hides it too.
+const AGE_LABEL: &str = "wattle.backlog.age.";
+
+/// The ages that are announced, in minutes. A backlog that only grows older changes its label this often.
+const AGE_STEPS: [u32; 5] = [10, 60, 6 * 60, 24 * 60, 7 * 24 * 60];
+
 /// Age of its oldest message from which a queue counts as waiting.
 const MIN_AGE: Duration = Duration::from_secs(3);
 
@@ -80,9 +86,9 @@ impl BacklogAnnouncer {
     }
 }
 
-/// The apps with a backlog, each with whether messages wait, and are parked.
-fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, [bool; 2])> {
-    backlogs.iter().map(|(app, it)| (app, [it.waiting > 0, it.parked > 0]))
+/// The apps with a backlog, each with whether messages wait, are overdue, and are parked.
+fn kinds(backlogs: &Backlogs) -> impl Iterator<Item = (&AppName, [bool; 3])> {
+    backlogs.iter().map(|(app, it)| (app, [it.waiting > 0, it.waited_minutes > 0, it.parked > 0]))
 }
 
 /// Whether two backlogs report the same gaps.
@@ -101,12 +107,20 @@ pub fn count(groups: &[GroupStatus]) -> Backlogs {
             let backlog = backlogs.entry(group.group.app.clone()).or_default();
             backlog.waiting += waiting as u64;
             backlog.parked += group.parked as u64;
+            backlog.waited_minutes = backlog.waited_minutes.max(waited_minutes(group));
             backlog.lost = period(backlog.lost.iter().chain(&group.lost));
         }
     }
     let mut largest: Vec<_> = backlogs.into_iter().collect();
     largest.sort_by_key(|(_, it)| Reverse((it.lost.is_some(), it.parked, it.waiting)));
     largest.into_iter().take(MAX_APPS).collect()
+}
+
+/// The last of [`AGE_STEPS`] that the oldest message of `group` has reached. One for a bundle is expected to wait.
+fn waited_minutes(group: &GroupStatus) -> u32 {
+    let age = group.oldest.filter(|_| group.gap.is_none() && group.waiting > 0).unwrap_or_default();
+    let reached = AGE_STEPS.into_iter().filter(|step| u64::from(*step) * 60 <= age.as_secs());
+    reached.max().unwrap_or(0)
 }
 
 /// The period that covers all `gaps`.
@@ -119,9 +133,12 @@ pub fn period<'a>(gaps: impl Iterator<Item = &'a LostMessages>) -> Option<LostMe
 
 /// Adds a node's backlog to its labels.
 pub fn announce(labels: &mut Labels, backlogs: &Backlogs) {
-    for (app, backlog @ Backlog { waiting, parked, lost }) in backlogs {
+    for (app, backlog @ Backlog { waiting, parked, waited_minutes, lost }) in backlogs {
         if backlog.has_messages() {
             labels.insert(format!("{LABEL}{app}"), format!("{waiting}/{parked}"));
+        }
+        if *waited_minutes > 0 {
+            labels.insert(format!("{AGE_LABEL}{app}"), waited_minutes.to_string());
         }
         if let Some(LostMessages { after, until }) = lost {
             let after = after.map(|after| after.0.to_string()).unwrap_or_default();
@@ -137,7 +154,10 @@ pub fn take(labels: &mut Labels) -> Backlogs {
         let (waiting, parked) = text.split_once('/')?;
         // Narrow numbers, so that no node can make a sum overflow.
         let number = |text: &str| Some(text.parse::<u64>().ok()?.min(u32::MAX.into()));
-        Some((app, Backlog { waiting: number(waiting)?, parked: number(parked)?, lost: None }))
+        Some((
+            app,
+            Backlog { waiting: number(waiting)?, parked: number(parked)?, ..Backlog::default() },
+        ))
     };
     let read_lost = |(key, text): (&String, &String)| {
         let app: AppName = key.strip_prefix(LOST_LABEL)?.parse().ok()?;
@@ -149,6 +169,10 @@ pub fn take(labels: &mut Labels) -> Backlogs {
     let mut backlogs: Backlogs = labels.iter().filter_map(read).take(MAX_APPS).collect();
     for (app, lost) in labels.iter().filter_map(read_lost).take(MAX_APPS) {
         backlogs.entry(app).or_default().lost = Some(lost);
+    }
+    for (app, backlog) in &mut backlogs {
+        let minutes = labels.get(&format!("{AGE_LABEL}{app}")).and_then(|text| text.parse().ok());
+        backlog.waited_minutes = minutes.filter(|it| AGE_STEPS.contains(it)).unwrap_or(0);
     }
     labels.retain(|key, _| !key.starts_with(LABEL));
     backlogs
@@ -165,7 +189,7 @@ mod tests {
     }
 
     fn backlogs(waiting: u64, parked: u64) -> Backlogs {
-        let one = ("chain".parse().unwrap(), Backlog { waiting, parked, lost: None });
+        let one = ("chain".parse().unwrap(), Backlog { waiting, parked, ..Backlog::default() });
         Some(one).filter(|_| waiting + parked > 0).into_iter().collect()
     }
 
@@ -184,7 +208,8 @@ mod tests {
         for (waiting, after) in [(0, None), (3, Some(UnixMillis(5)))] {
             let lost = Some(LostMessages { after, until: UnixMillis(9) });
             let said: Backlogs =
-                [("chain".parse().unwrap(), Backlog { waiting, parked: 0, lost })].into();
+                [("chain".parse().unwrap(), Backlog { waiting, lost, ..Backlog::default() })]
+                    .into();
             let mut labels = Labels::new();
             announce(&mut labels, &said);
 

@@ -19,6 +19,7 @@ use wattle_contracts::trust::UnixMillis;
 pub use self::quorum::Quorum;
 pub use self::store_status::{ReplicaTrouble, StoreStatus, VoterCondition};
 use crate::membership::NodeStatus;
+use crate::outcomes::FailingHandlers;
 use crate::rights::BoundLabels;
 use crate::routing::carries;
 use crate::statement::{Backlog, Runs};
@@ -46,6 +47,8 @@ pub struct ObservedNode<'a> {
     pub runs: &'a Runs,
     /// The durable messages in its outbox, by the app that is to receive them.
     pub backlog: &'a BTreeMap<AppName, Backlog>,
+    /// The handlers whose calls fail on it.
+    pub failing_handlers: &'a FailingHandlers,
     /// The time of the last contact, if it is not alive and that is known.
     pub last_contact: Option<UnixMillis>,
 }

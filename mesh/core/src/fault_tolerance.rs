@@ -305,48 +305,50 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        #[test]
-        fn predicted_failures_match_what_the_mesh_can_no_longer_place(
-            nodes in prop::collection::vec(any::<NodeTraits>(), 0..7), home in 0..7usize, is_bound: bool,
-        ) {
-            let app = shop(if is_bound { role("store") } else { Labels::new() }, home);
-            let (store, plain) = (role("store"), Labels::new());
-            let (cell, runs, backlog) = (CellName::default(), Runs::default(), BTreeMap::new());
-            let members = nodes.iter().enumerate().map(|(number, (carries, _, http))| ObservedNode {
-                id: node(number),
-                name: None,
-                cell: &cell,
-                labels: if *carries { &store } else { &plain },
-                status: NodeStatus::Alive,
-                is_across_gap: false,
-                is_offline: false,
-                serves_http: *http,
-                runs: &runs,
-                backlog: &backlog,
-                last_contact: None,
-            });
-            let members: Vec<ObservedNode<'_>> = members.collect();
-            let holds = |of: &ObservedNode<'_>, _: &ComponentId, _: Digest| {
-                nodes.iter().enumerate().any(|(number, (_, holds, _))| *holds && node(number) == of.id)
-            };
-            let apps = std::slice::from_ref(&app);
-            let homes = [("shop/carts".parse().unwrap(), [(None, DataLocation::On(node(home)))].into())];
-            let deployment = Deployment::new(apps, [], &members, &homes.into());
-            let tolerance = FaultTolerance::new(&deployment, &[&app], &holds);
-            prop_assert_eq!(&tolerance.missing, &broken(&nodes, &app, home, &[]));
-            for one in 0..nodes.len() {
-                let mut said = tolerance.missing.clone();
-                said.extend(tolerance.single.get(&node(one)).cloned().unwrap_or_default());
-                prop_assert_eq!(said, broken(&nodes, &app, home, &[one]));
-                for other in 0..one {
-                    let (first, last) = (node(one).min(node(other)), node(one).max(node(other)));
+            #[test]
+            fn predicted_failures_match_what_the_mesh_can_no_longer_place(
+                nodes in prop::collection::vec(any::<NodeTraits>(), 0..7), home in 0..7usize, is_bound: bool,
+            ) {
+                let app = shop(if is_bound { role("store") } else { Labels::new() }, home);
+                let (store, plain) = (role("store"), Labels::new());
+                let (cell, runs, backlog) = (CellName::default(), Runs::default(), BTreeMap::new());
+                let failing_handlers = BTreeMap::new();
+                let members = nodes.iter().enumerate().map(|(number, (carries, _, http))| ObservedNode {
+                    id: node(number),
+                    name: None,
+                    cell: &cell,
+                    labels: if *carries { &store } else { &plain },
+                    status: NodeStatus::Alive,
+                    is_across_gap: false,
+                    is_offline: false,
+                    serves_http: *http,
+                    runs: &runs,
+                    backlog: &backlog,
+    failing_handlers: &failing_handlers,
+                    last_contact: None,
+                });
+                let members: Vec<ObservedNode<'_>> = members.collect();
+                let holds = |of: &ObservedNode<'_>, _: &ComponentId, _: Digest| {
+                    nodes.iter().enumerate().any(|(number, (_, holds, _))| *holds && node(number) == of.id)
+                };
+                let apps = std::slice::from_ref(&app);
+                let homes = [("shop/carts".parse().unwrap(), [(None, DataLocation::On(node(home)))].into())];
+                let deployment = Deployment::new(apps, [], &members, &homes.into());
+                let tolerance = FaultTolerance::new(&deployment, &[&app], &holds);
+                prop_assert_eq!(&tolerance.missing, &broken(&nodes, &app, home, &[]));
+                for one in 0..nodes.len() {
                     let mut said = tolerance.missing.clone();
-                    let single = [one, other].map(|number| tolerance.single.get(&node(number)));
-                    let both = tolerance.pairs.get(&(first, last));
-                    said.extend(single.into_iter().chain([both]).flatten().flatten().cloned());
-                    prop_assert_eq!(said, broken(&nodes, &app, home, &[one, other]));
+                    said.extend(tolerance.single.get(&node(one)).cloned().unwrap_or_default());
+                    prop_assert_eq!(said, broken(&nodes, &app, home, &[one]));
+                    for other in 0..one {
+                        let (first, last) = (node(one).min(node(other)), node(one).max(node(other)));
+                        let mut said = tolerance.missing.clone();
+                        let single = [one, other].map(|number| tolerance.single.get(&node(number)));
+                        let both = tolerance.pairs.get(&(first, last));
+                        said.extend(single.into_iter().chain([both]).flatten().flatten().cloned());
+                        prop_assert_eq!(said, broken(&nodes, &app, home, &[one, other]));
+                    }
                 }
             }
         }
-    }
 }

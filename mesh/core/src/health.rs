@@ -9,6 +9,7 @@ mod sites;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub use summary::list;
 /// The state of an app at a site, worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceState {
-    /// A component can't run, or something that it needs is unreachable or fails.
+    /// A component can't run, something that it needs is unreachable or fails, or the calls of a handler fail.
     Failing,
     /// No node of the site is reachable, so its state is unknown.
     NoContact,

@@ -43,6 +43,7 @@ pub mod names;
 pub mod node;
 pub mod offline;
 pub mod outbox;
+pub mod outcomes;
 pub mod pacer;
 pub mod placement;
 pub mod publishers;

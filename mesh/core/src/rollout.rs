@@ -12,6 +12,9 @@
 //! A node that missed the update still probes the new version, and keeps the previous one until the
 //! probe passes.
 //!
+//! During the update and for days after it, each node also compares the outcomes of the handlers with those of the previous
+//! version (`comparison`, `probation`). A rollback for that reason is provisional.
+//!
 //! No node writes the app's record. An operator may replace it at any time, and with it the update.
 //!
 //! An app with sites is divided into units, and all of this happens in each of them separately: from the version
@@ -26,14 +29,18 @@
 
 mod advance;
 mod begin;
+mod comparison;
+mod evidence;
 mod gate;
 mod in_force;
 mod kept;
 mod kept_values;
 mod other_versions;
 mod outcome;
+mod pilot_run;
 mod pilots;
 mod plan;
+mod probation;
 mod probe;
 mod report;
 mod site;
@@ -62,6 +69,7 @@ use kept::Shelf;
 pub use kept::{KeptVersions, MAX_KEPT_VERSIONS};
 pub use outcome::{LATE_AFTER, Outcome, RolloutProgress, in_words};
 pub use plan::UpdateRequest;
+pub use probation::{PROBATION_TIME, SECOND_TRIAL_DELAY, Workload};
 pub use probe::{ProbeError, ProbeRequest, StartupProbe};
 pub use report::{
     LackingValues, LostValues, SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode,
@@ -83,8 +91,8 @@ pub const START_PATIENCE: Duration = Duration::from_secs(5);
 /// Minimum number of calls before errors count, if the app sets an error limit.
 pub const MIN_CALLS: u64 = 5;
 
-/// Minimum number of calls before errors count, if the app sets no limit. Then more than half must
-/// fail.
+/// Minimum number of calls before errors count, if the app sets no limit and the component can't be compared with a
+/// previous version. Then more than half must fail.
 pub const MIN_CALLS_BY_DEFAULT: u64 = 30;
 
 /// Delay before a write that has not appeared in the records is repeated.
@@ -123,7 +131,7 @@ pub enum Output {
     Keep(AppName, KeptVersions),
     /// The parts of the app that apply on this node have changed: ask [`Rollouts::in_force`].
     Changed(AppName),
-    /// Report how an update has ended, or that it has stopped.
+    /// Report how an update has ended, that it has stopped, or that it is under way again.
     Ended {
         /// The app.
         app: AppName,
@@ -148,6 +156,8 @@ pub struct Surroundings<'a, P, H> {
     pub is_arriving: &'a dyn Fn(Digest) -> bool,
     /// Whether this node has had the time to find the others: one that has just started sees nobody.
     pub has_joined: bool,
+    /// The work of this node's handlers; `None` if the driver has no calls.
+    pub work: Option<Workload<'a>>,
 }
 
 /// The updates of a mesh, as one node takes part in them.

@@ -49,6 +49,9 @@ pub struct Backlog {
     pub waiting: u64,
     /// The number of messages that wait for an operator.
     pub parked: u64,
+    /// A lower bound of the age of the oldest one that waits, in minutes; 0 while that is not worth a warning.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub waited_minutes: u32,
     /// The period that covers the gaps of the app's inboxes in the node's logs, until they are dismissed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostMessages>,
@@ -59,6 +62,10 @@ impl Backlog {
     pub fn has_messages(&self) -> bool {
         self.waiting > 0 || self.parked > 0
     }
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// The load of a node. Changes constantly.

@@ -5,6 +5,8 @@
 //! run before it calls the component ([`TimerRuns`]), and the result afterwards. When it is gone,
 //! the next node by rank takes over, and learns from the records what is left to do.
 //!
+//! A node on which the timer keeps failing steps aside ([`turns`]).
+//!
 //! A node may consider itself first before the others know of it, or after they have given up on
 //! it. So it waits [`SETTLE_TIME`] for their records to arrive. That is enough as long as the nodes
 //! see each other. In a network partition it is not, and the app chooses the behaviour
@@ -33,23 +35,24 @@ mod output;
 mod per_site;
 mod runs;
 mod timer;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wattle_contracts::id::{AppName, ComponentId, LabelSelector, Labels, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
 
 use super::desired_state::DesiredState;
 use super::live_nodes::LiveNodes;
 use super::offline::is_confined_to;
-use super::placement::{Candidate, rank};
 use super::time::Time;
 use members::Members;
 pub use output::{Firing, Output, TimerId};
 use runs::{begin, end};
 use timer::{Due, Phase, Timer};
+pub use turns::MAX_FAILED_CALLS;
 
 /// Time for which a node waits for the others' records before it runs a timer.
 pub const SETTLE_TIME: Duration = Duration::from_secs(5);
@@ -103,6 +106,8 @@ pub struct Timers {
     unknown: BTreeSet<TimerId>,
     /// At an offline site: the components that may run outside it too.
     shared: BTreeSet<ComponentId>,
+    /// The nodes that take no turn from a node on which a timer fails.
+    older: BTreeSet<NodeId>,
     /// The last run of each timer on each node. Those of this node are ahead of the records.
     runs: BTreeMap<TimerId, BTreeMap<NodeId, TimerRun>>,
     /// The apps whose runs this node has yet to store, each with the time of the next write.
@@ -123,6 +128,7 @@ impl Timers {
             timers: BTreeMap::new(),
             unknown: BTreeSet::new(),
             shared: BTreeSet::new(),
+            older: BTreeSet::new(),
             runs: BTreeMap::new(),
             unwritten: BTreeMap::new(),
             wakes: Time::NEVER,
@@ -243,6 +249,11 @@ impl Timers {
         self.members.update(now, members, alive);
     }
 
+    /// Sets the nodes that run Wattle 0.3 or earlier.
+    pub fn handle_older_nodes(&mut self, older: BTreeSet<NodeId>) {
+        self.older = older;
+    }
+
     /// Handles the end of a call of the component.
     pub fn handle_ended(
         &mut self,
@@ -276,7 +287,7 @@ impl Timers {
         }
         let runs = self.runs.get_mut(&firing.timer);
         if let Some(run) = runs.and_then(|runs| runs.get_mut(&self.me)) {
-            end(run, wall, failure.as_deref());
+            end(run, wall, firing.attempt, failure.as_deref());
         }
         self.write(now, firing.timer.app.clone(), out);
     }
@@ -291,7 +302,7 @@ impl Timers {
         out: &mut Vec<Output>,
     ) {
         self.wall = Some(wall);
-        let Self { me, members, site_members, timers, runs, shared, .. } = self;
+        let Self { me, members, site_members, timers, runs, shared, older, .. } = self;
         let (me, mut changed, mut wakes) = (*me, BTreeSet::new(), Time::NEVER);
         for (id, timer) in timers {
             let runs = runs.entry(id.clone()).or_default();
@@ -299,18 +310,12 @@ impl Timers {
             let has_joined = members.has_joined(now);
             let is_left_to_others = timer.needs_majority() && shared.contains(&timer.component);
             let runs_here = runs_on(me, &timer.component) && !is_left_to_others;
-            let is_first = runs_here
-                && has_joined
-                && first(id, members.alive().filter(|node| runs_on(*node, &timer.component)))
-                    == Some(me);
-            let lacks_majority = timer.needs_majority() && !members.has_majority();
-            timer.lead(now, is_first && !lacks_majority);
             let (latest, next) = timer.around(wall);
             if let Phase::Waiting { attempt, until, why } = timer.phase.clone()
                 && let Some(run) = runs.get_mut(&me)
             {
                 if run.planned < latest {
-                    end(run, wall, Some(&why));
+                    end(run, wall, attempt, Some(&why));
                     timer.phase = Phase::Idle;
                     changed.insert(id.app.clone());
                 } else if until <= now {
@@ -321,6 +326,11 @@ impl Timers {
                     wakes = wakes.min(until);
                 }
             }
+            let hosts = members.alive().filter(|node| runs_on(*node, &timer.component));
+            let is_first =
+                runs_here && has_joined && turns::first(id, hosts, runs, older) == Some(me);
+            let lacks_majority = timer.needs_majority() && !members.has_majority();
+            timer.lead(now, is_first && !lacks_majority);
             if !runs_here {
                 continue;
             }
@@ -335,6 +345,7 @@ impl Timers {
                         runs.insert(me, run);
                         timer.phase = Phase::Writing;
                         timer.held_back = None;
+                        timer.is_relieved = false;
                         changed.insert(id.app.clone());
                     }
                     Due::Soon => wakes = wakes.min(now.plus(CERTAINTY_CHECK_INTERVAL)),
@@ -383,13 +394,6 @@ impl Timers {
 /// Whether `time` is so far ahead of `wall` that one of the two comes from a wrong clock.
 pub fn is_from_wrong_clock(time: UnixMillis, wall: UnixMillis) -> bool {
     time > wall.plus(MAX_CLOCK_SKEW)
-}
-
-/// The node that runs a timer, of those that could. Each timer has an order of its own, so that they are spread.
-fn first(timer: &TimerId, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
-    let (name, labels) = (ComponentId::new(timer.app.clone(), timer.name.clone()), Labels::new());
-    let nodes: Vec<Candidate<'_>> = nodes.map(|node| Candidate { node, labels: &labels }).collect();
-    rank(&name, &LabelSelector::new(), &nodes).first().copied()
 }
 
 fn firing(id: &TimerId, timer: &Timer, planned: UnixMillis, attempt: u32) -> Firing {

@@ -37,6 +37,7 @@ use wattle_mesh_core::cells::vetting::VettedSummaries;
 use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::membership::clones;
 use wattle_mesh_core::node::{MeshNode, SplitCell};
+use wattle_mesh_core::outcomes::{self, FailingHandlers};
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
@@ -81,6 +82,8 @@ pub(super) enum Command {
     Publish(Box<PublishedStatement>),
     /// Publish the backlog of this node's outbox.
     Backlog(Backlogs),
+    /// Publish the handlers that fail on this node.
+    Failing(FailingHandlers),
     /// Announce this protocol version.
     Reads(u16),
     /// Accept and make no more connections, and return the links of all open ones.
@@ -118,6 +121,7 @@ pub(super) struct Driver {
     about: Arc<watch::Sender<AboutStatement>>,
     /// The parts of this node's description that the driver adds to its labels.
     backlogs: Backlogs,
+    failing_handlers: FailingHandlers,
     labels_for_older_author: Labels,
     listening: watch::Sender<Vec<Multiaddr>>,
     /// The addresses advertised to other nodes.
@@ -195,6 +199,10 @@ impl Driver {
                     Some(Command::Publish(said)) => self.publish(*said),
                     Some(Command::Backlog(backlogs)) => {
                         self.backlogs = backlogs;
+                        self.publish_about();
+                    }
+                    Some(Command::Failing(handlers)) => {
+                        self.failing_handlers = handlers;
                         self.publish_about();
                     }
                     Some(Command::Reads(version)) => {
@@ -333,6 +341,7 @@ impl Driver {
             metered::announce(&mut statement.about.labels);
         }
         backlog::announce(&mut statement.about.labels, &self.backlogs);
+        outcomes::announce(&mut statement.about.labels, &self.failing_handlers);
         clones::announce(&mut statement.about.labels, self.duplicates.near());
         statement.about.labels.extend(self.descriptions_file.told.clone());
         statement.about.labels.extend(self.labels_for_older_author.clone());

@@ -22,6 +22,7 @@ use wattle_mesh_core::backlog::Backlogs;
 use wattle_mesh_core::clock::{AgreedTime, WrongClock};
 use wattle_mesh_core::drain::{Drain, DrainStep};
 use wattle_mesh_core::node::SplitCell;
+use wattle_mesh_core::outcomes::FailingHandlers;
 use wattle_mesh_core::pacer::Pacing;
 use wattle_mesh_core::records::RecordRefusal;
 use wattle_mesh_core::replicator::Host as _;
@@ -295,6 +296,12 @@ impl Mesh {
     pub(super) async fn say_backlog(&self, backlogs: Backlogs) {
         // This only fails if the node has stopped.
         let _ = self.inner.commands.send(Command::Backlog(backlogs)).await;
+    }
+
+    /// Publishes the handlers that fail on this node.
+    pub async fn say_failing_handlers(&self, handlers: FailingHandlers) {
+        // This only fails if the node has stopped.
+        let _ = self.inner.commands.send(Command::Failing(handlers)).await;
     }
 
     /// Sends `peer` a message that bypasses this node's own records and their checks. Tests of the receiver's checks use it.

@@ -14,6 +14,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
+use wattle_mesh_core::outcomes::FailingHandlers;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::ClosedSites;
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
@@ -236,6 +237,8 @@ pub struct NodeView {
     pub load: Load,
     /// The durable messages in its outbox, by the app that is to receive them.
     pub backlog: BTreeMap<AppName, Backlog>,
+    /// The handlers whose calls fail on it.
+    pub failing_handlers: FailingHandlers,
     /// The time of the last contact, by this node's clock; `None` while it is alive, or if that is unknown.
     pub last_contact: Option<UnixMillis>,
     /// The reported head of its audit log.

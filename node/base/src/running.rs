@@ -41,6 +41,12 @@ impl Running {
         actors.get(id).map(|entry| Arc::clone(&entry.actor))
     }
 
+    /// The actors of all components that run here.
+    pub fn actors(&self) -> Vec<Arc<Actor>> {
+        let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
+        actors.values().map(|entry| Arc::clone(&entry.actor)).collect()
+    }
+
     /// The start time of the current actor of `id`.
     pub fn since(&self, id: &ComponentId) -> Option<SystemTime> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);

@@ -188,5 +188,6 @@ fn policy<'a>(app: &'a App, all: impl Iterator<Item = &'a App> + Clone) -> Updat
     // The sites' quiet hours have not changed, and later changes of their values must still wait for them.
     let window = latest.and_then(|update| update.policy.window.clone());
     policy.window = window.filter(|_| site_label(&app.alone()).is_some());
-    policy
+    // The version has run before, and a revert is urgent.
+    policy.without_pilot_run()
 }

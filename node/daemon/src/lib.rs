@@ -18,6 +18,7 @@ mod inbound;
 mod memory;
 mod node;
 mod outbox;
+mod outcomes;
 mod peers;
 mod prefetch;
 pub mod process;

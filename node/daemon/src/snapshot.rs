@@ -184,6 +184,7 @@ fn observed<'a>(view: &View, node: &'a NodeView) -> ObservedNode<'a> {
         serves_http: node.about.http.is_some(),
         runs: &node.runs,
         backlog: &node.backlog,
+        failing_handlers: &node.failing_handlers,
         last_contact: node.last_contact,
     }
 }

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{Labels, NodeId};
-use wattle_contracts::record::{LimitSpec, Record, RecordKey, TimerRuns, Version};
+use wattle_contracts::record::{Handler, LimitSpec, Record, RecordKey, TimerRuns, Version};
+use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::error_texts::see_log;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
@@ -23,6 +24,7 @@ use wattle_runtime::{CallContext, TimerFiring};
 
 pub(crate) use self::report::{LastRun, last_runs};
 use crate::calls::CallExecutor;
+use crate::outcomes::OutcomeSampler;
 use crate::telemetry::{ClientTrace, Tracer, end_span, handle_timer};
 
 /// The contract that a timer's component exports.
@@ -33,6 +35,7 @@ pub(crate) struct TimerHost {
     pub(crate) state: Arc<NodeState>,
     pub(crate) refresher: Arc<StateRefresher>,
     pub(crate) running: Arc<Running>,
+    pub(crate) outcomes: Arc<OutcomeSampler>,
     pub(crate) executor: Arc<CallExecutor>,
     pub(crate) tracer: Tracer,
 }
@@ -131,6 +134,8 @@ impl Driver {
             self.read_records().await;
         }
         let (view, mut out) = (self.mesh.view(), Vec::new());
+        let older = view.alive().filter(|node| node.reads < RELEASE_0_4);
+        self.timers.handle_older_nodes(older.map(|node| node.id).collect());
         self.timers.advance(
             (self.host.state.now(), self.clock.now()),
             &self.members,
@@ -199,6 +204,9 @@ impl Driver {
 
     async fn perform(&mut self, outputs: Vec<Output>) {
         for output in outputs {
+            if let Output::Relieved { timer, .. } = &output {
+                self.host.outcomes.relieve(&timer.app, &Handler::Timer(timer.name.clone()));
+            }
             match output {
                 Output::Write(report) => {
                     let (key, body) = report.to_record(self.host.state.id());

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::{App, ComponentSpec, RecordBody, RecordKey};
+use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
 use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
@@ -24,6 +25,7 @@ use wattle_node_providers::backends::processes::Processes;
 pub(crate) use self::sites::{NodeNamer, describe_sites, nodes_of_update, site_findings};
 use crate::apps::Replicas;
 use crate::artifacts::ArtifactLoader;
+use crate::outcomes::OutcomeSampler;
 use crate::prefetch::provider_file;
 
 /// Interval between two checks of the transfers during an update. One that ends sooner is ignored.
@@ -35,6 +37,7 @@ pub(crate) struct UpdateDriver {
     pub(crate) refresher: Arc<StateRefresher>,
     pub(crate) updates: Arc<Updates>,
     pub(crate) running: Arc<Running>,
+    pub(crate) outcomes: Arc<OutcomeSampler>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) loader: Arc<ArtifactLoader>,
     pub(crate) policy: Arc<PublisherPolicy>,
@@ -110,7 +113,14 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
     }
     let (view, wall) = (mesh.view(), WallClock::default().now());
     let arriving = arriving(mesh);
+    // The view may lack a member that has been away since this node started.
+    let labels = |node: NodeId| match view.node(node) {
+        Some(known) if !known.about.labels.is_empty() => known.about.labels.clone(),
+        _ => mesh.rights().bound_labels(node).labels().clone(),
+    };
+    let older: Vec<_> = mesh.behind(RELEASE_0_4, wall).into_iter().map(labels).collect();
     let inputs = RolloutInputs {
+        older_nodes: &older,
         desired,
         nodes: &view.live_nodes(driver.state.id()),
         replicas: &driver.running.table(),
@@ -128,9 +138,11 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
         is_only_member: &|| driver.state.is_only_member(),
     };
     let has_joined = inputs.has_joined(driver.state.now());
-    driver.updates.with(|rollouts| {
-        let out = inputs.advance(rollouts, driver.state.now(), wall, has_joined);
-        (rollouts.next_deadline(), out)
+    driver.outcomes.read(|outcomes| {
+        driver.updates.with(|rollouts| {
+            let out = inputs.advance(rollouts, (driver.state.now(), wall), outcomes, has_joined);
+            (rollouts.next_deadline(), out)
+        })
     })
 }
 
@@ -155,7 +167,8 @@ fn log(app: &AppName, outcome: &Outcome) {
         Outcome::Stopped(failure) => {
             tracing::warn!(%app, why = failure.why, "the update has stopped; see: wattle help failed-update");
         }
-        Outcome::Done | Outcome::UnderWay => tracing::info!(%app, "updated"),
+        Outcome::UnderWay => tracing::info!(%app, "the new version returns"),
+        Outcome::Done => tracing::info!(%app, "updated"),
     }
 }
 

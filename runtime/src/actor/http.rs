@@ -49,8 +49,10 @@ impl Actor {
             return Ok(response);
         }
         let trace = context.trace;
+        let counter = self.shared.outcomes.of_request(&request);
         let begun = self.begin(context, request)?;
         let response = self.answer(begun, trace).await;
+        counter.inspect(|counter| counter.add_response(response.as_ref().map(Response::status)));
         let response = response.map_err(|error| self.shared.failed(trace, "http", error))?;
         self.shared.calls.answered(response.status());
         Ok(response)

@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::message::{BatchOutcome, InboxEntry, InboxVerdict};
 use wattle_contracts::provider::SqlError;
+use wattle_contracts::record::Work;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::Actor;
@@ -54,12 +55,20 @@ impl Actor {
             let Some(entry) = message.inbox.take() else {
                 return self.handle_message(context, message).await.into();
             };
+            let counter = self.shared.outcomes.of(Work::Message(&message.subject));
+            let id = message.id;
             let watch = OutageWatch::begin(&mut context);
             // Boxed, to keep the future of a message without an inbox small.
-            match Box::pin(self.run_batch(context, message, entry, followers)).await {
+            let outcome = match Box::pin(self.run_batch(context, message, entry, followers)).await {
                 Ok(outcome) => outcome,
                 Err(error) => explain(watch, Err(error)).into(),
+            };
+
+            if let (Some(counter), BatchOutcome::Ended { earlier, last }) = (counter, &outcome) {
+                counter.add_successes(*earlier);
+                counter.add_message(last, id.filter(|_| *earlier == 0));
             }
+            outcome
         })
     }
 

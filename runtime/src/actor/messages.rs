@@ -7,6 +7,7 @@ use wasmtime::PoolConcurrencyLimitError;
 use wasmtime::component::{ComponentType, Lower};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
+use wattle_contracts::record::Work;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
@@ -49,13 +50,17 @@ impl Actor {
         mut message: IncomingMessage,
     ) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
+            let counter = self.shared.outcomes.of(Work::Message(&message.subject));
+            let id = message.id;
             let watch = OutageWatch::begin(&mut context);
             let handled = match message.inbox.take() {
                 None => self.pass_message(context, message, None).await,
                 // Boxed, to keep each message's future small.
                 Some(entry) => Box::pin(self.handle_once(context, message, entry)).await,
             };
-            explain(watch, handled)
+            let handled = explain(watch, handled);
+            counter.inspect(|counter| counter.add_message(&handled, id));
+            handled
         })
     }
 

@@ -11,6 +11,7 @@ use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_runtime_wasi::files::Files;
 
+use super::outcomes::OutcomeCounters;
 use super::stats::CallCounter;
 use crate::host_services::{HostServices, LogLevel};
 use crate::limits::Limits;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) host_services: Arc<dyn HostServices>,
     pub(super) in_flight: AtomicUsize,
     pub(super) calls: CallCounter,
+    pub(super) outcomes: OutcomeCounters,
     /// Linear memory of all instances, in bytes.
     memory: AtomicUsize,
     lines: Lines,
@@ -63,6 +65,7 @@ impl Shared {
             host_services,
             in_flight: AtomicUsize::new(0),
             calls: CallCounter::default(),
+            outcomes: OutcomeCounters::default(),
             memory: AtomicUsize::new(0),
             lines,
         }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use wasmtime::component::{ComponentType, Lift, Lower};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
+use wattle_contracts::record::Work;
 use wattle_contracts::websocket::{
     CloseStatus, MAX_STATE_BYTES, OpenDecision, WebSocketEvent, WebSocketEventKind,
 };
@@ -53,27 +54,34 @@ impl Actor {
         event: WebSocketEvent,
     ) -> BoxFuture<'_, Result<Option<OpenDecision>, CallError>> {
         Box::pin(async move {
-            let export = self.export(HANDLER.as_ref(), event.function())?;
-            let WebSocketEvent { connection, state, kind } = event;
-            match kind {
-                WebSocketEventKind::Open { path_with_query, headers, protocols } => {
-                    let request = Request { path_with_query, headers, protocols };
-                    return self
-                        .open_websocket(context, export, connection, request)
-                        .await
-                        .map(Some);
-                }
-                WebSocketEventKind::Message(message) => {
-                    let arguments = (connection, state, Message::from(message));
-                    self.call_handler(context, export, arguments, "the message", |_| {}).await?;
-                }
-                WebSocketEventKind::Close(CloseStatus { code, reason }) => {
-                    let arguments = (connection, state, code, reason);
-                    self.call_handler(context, export, arguments, "the close", |_| {}).await?;
-                }
-            }
-            Ok(None)
+            let decided = self.pass_event(context, event).await;
+            self.shared.outcomes.of(Work::Call).inspect(|counter| counter.add(&decided));
+            decided
         })
+    }
+
+    async fn pass_event(
+        &self,
+        context: CallContext,
+        event: WebSocketEvent,
+    ) -> Result<Option<OpenDecision>, CallError> {
+        let export = self.export(HANDLER.as_ref(), event.function())?;
+        let WebSocketEvent { connection, state, kind } = event;
+        match kind {
+            WebSocketEventKind::Open { path_with_query, headers, protocols } => {
+                let request = Request { path_with_query, headers, protocols };
+                return self.open_websocket(context, export, connection, request).await.map(Some);
+            }
+            WebSocketEventKind::Message(message) => {
+                let arguments = (connection, state, Message::from(message));
+                self.call_handler(context, export, arguments, "the message", |_| {}).await?;
+            }
+            WebSocketEventKind::Close(CloseStatus { code, reason }) => {
+                let arguments = (connection, state, code, reason);
+                self.call_handler(context, export, arguments, "the close", |_| {}).await?;
+            }
+        }
+        Ok(None)
     }
 
     async fn open_websocket(

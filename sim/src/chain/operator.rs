@@ -432,7 +432,7 @@ impl Run {
                 node: machine.id,
                 name: number.to_string(),
                 can_drain: true,
-                backlog: Backlog { waiting: waiting as u64, parked: 0, lost: None },
+                backlog: Backlog { waiting: waiting as u64, parked: 0, ..Backlog::default() },
             }
         };
 

@@ -292,6 +292,7 @@ impl Run {
             },
             health: |_: &ComponentId| health.clone(),
             labels: &|node| nodes.get(&node),
+            work: None,
             has_files: &|_| true,
             lacks_provider_file: &|_| false,
             is_arriving: &|_| false,

@@ -200,12 +200,15 @@ impl Machine {
                     let internal = |error| CallError::new(ErrorKind::Internal, format!("{error}"));
                     self.answer_guest(asked_by, plan.map_err(internal), cx);
                 }
-                GuestOutput::Ended(ends, result) => match ends {
-                    Ends::Serve(id) => self.executed_with(id, told(result), cx),
-                    Ends::Handle(id) => self.handled_with(id, result.map(drop), cx),
-                    Ends::Timer(id) => self.timer_ended(id, told(result).map(drop), cx),
-                    Ends::Probe(id) => self.probe_ended(id, result, cx),
-                },
+                GuestOutput::Ended(ends, result) => {
+                    self.watch_outcomes(cx);
+                    match ends {
+                        Ends::Serve(id) => self.executed_with(id, told(result), cx),
+                        Ends::Handle(id) => self.handled_with(id, result.map(drop), cx),
+                        Ends::Timer(id) => self.timer_ended(id, told(result).map(drop), cx),
+                        Ends::Probe(id) => self.probe_ended(id, result, cx),
+                    }
+                }
             }
         }
     }

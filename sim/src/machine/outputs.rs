@@ -110,6 +110,7 @@ impl Machine {
     pub(super) fn publish_about(&mut self, cx: &mut Cx<'_>) {
         let mut labels = self.labels_to_say(&self.labels);
         labels.extend(self.backlog.labels.clone());
+        labels.extend(self.outcomes.labels.clone());
         let about = About { labels, http: Some(address(self.me)), ..About::default() };
         let statement = AboutStatement { about, addresses: self.with_tcp(address(self.me)) };
         self.publish_statement(Topic::About.name(), &statement, cx);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{RecordKey, TimerRuns};
+use wattle_contracts::record::{Handler, RecordKey, TimerRuns};
 use wattle_mesh_core::live_nodes::LiveNodes;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
@@ -119,6 +119,10 @@ impl Machine {
                 cx.happens(SimEvent::TimerRanTwice { timer, on: node });
             }
             Output::HeldBack { timer, .. } => cx.happens(SimEvent::TimerHeldBack { timer }),
+            Output::Relieved { timer, .. } => {
+                self.outcomes.outcomes.relieve(&timer.app, &Handler::Timer(timer.name));
+                self.watch_outcomes(cx);
+            }
             Output::RanElsewhere { .. } | Output::Unknown { .. } => {}
         }
     }

@@ -3,7 +3,7 @@
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_mesh_core::reconciler::RolloutInputs;
-use wattle_mesh_core::rollout::{InForce, Output, Rollouts, UpdateRequest, on_trial};
+use wattle_mesh_core::rollout::{InForce, Outcome, Output, Rollouts, UpdateRequest, on_trial};
 use wattle_mesh_core::routing::{KnownNode as _, MeshView as _};
 use wattle_mesh_core::stores::keep_groups;
 use wattle_mesh_core::time::Time;
@@ -111,6 +111,7 @@ impl Machine {
         if self.desired.updates().next().is_none() {
             return;
         }
+        self.take_outcomes(cx.now);
         let is_only_member = self.is_only_member(cx.now);
         let downloads = self.downloads(cx.now);
         let inputs = RolloutInputs {
@@ -124,6 +125,8 @@ impl Machine {
                 let stats = real.map(|(guests, version)| guests.stats(id, version));
                 stats.map_or((0, 0), |stats| (stats.calls, stats.failures))
             },
+            // A mixed mesh has no updates here.
+            older_nodes: &[],
             // Fetching is only the time that it takes.
             has_files: &|_| true,
             lacks_provider_file: &|_| false,
@@ -131,7 +134,8 @@ impl Machine {
             is_only_member: &|| is_only_member,
         };
         let rollouts = &mut self.updates.rollouts;
-        let out = inputs.advance(rollouts, cx.now, cx.wall, inputs.has_joined(cx.now));
+        let outcomes = &self.outcomes.outcomes;
+        let out = inputs.advance(rollouts, (cx.now, cx.wall), outcomes, inputs.has_joined(cx.now));
         let due = rollouts.next_deadline();
         if due < self.updates.wakes {
             self.updates.wakes = due;
@@ -155,6 +159,7 @@ impl Machine {
                     self.refresh_desired_state(cx.now);
                     self.changed = true;
                 }
+                Output::Ended { outcome: Outcome::UnderWay, .. } => {}
                 Output::Ended { app, outcome } => {
                     cx.happens(SimEvent::UpdateEnded { app, outcome });
                 }

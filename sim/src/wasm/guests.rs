@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use wattle_contracts::call::{CallError, Source};
 use wattle_contracts::id::{ComponentId, ContractId, Digest, NodeId};
-use wattle_contracts::record::ComponentSpec;
+use wattle_contracts::record::{ComponentHandlers, ComponentSpec};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::time::Time;
-use wattle_runtime::{Actor, CallContext, CallStats, Component, Engine, HttpBody};
+use wattle_runtime::{Actor, CallContext, CallStats, Component, Engine, HandlerCalls, HttpBody};
 
 use super::host_call_queue::{
     HostCall, HostCallQueue, ImportCall, Moment, QueuedOutboxCall, QueuedPublication, Shared,
@@ -127,6 +127,9 @@ impl<T> Guests<T> {
     ) -> Vec<GuestOutput<T>> {
         self.queue.lock().know(id, &spec.from_node, desired.links().get(id, &BLOBSTORE));
         let begun = self.actor(id, component, spec).and_then(|actor| {
+            if let Some(app) = desired.app(&id.app) {
+                actor.set_handlers(ComponentHandlers::of(app, &id.name));
+            }
             let call = call(Arc::clone(&actor), component, job)?;
             Ok((actor, ExecutionState::Running(call)))
         });
@@ -173,6 +176,12 @@ impl<T> Guests<T> {
     pub(crate) fn stats(&self, id: &ComponentId, version: Digest) -> CallStats {
         let known = self.actors.get(&(id.clone(), version));
         known.map(|(_, actor)| actor.stats()).unwrap_or_default()
+    }
+
+    /// Takes the outcomes of a version's calls, by handler.
+    pub(crate) fn take_outcomes(&self, id: &ComponentId, version: Digest) -> Vec<HandlerCalls> {
+        let known = self.actors.get(&(id.clone(), version));
+        known.map(|(_, actor)| actor.take_outcomes()).unwrap_or_default()
     }
 
     /// Runs an execution until it waits, has used a step of fuel, or ends.

@@ -88,6 +88,7 @@ mod networks;
 mod old_backups;
 mod operator_rights;
 mod orphans;
+mod outcomes;
 mod outgoing_http;
 mod parity;
 mod per_site;

@@ -74,6 +74,8 @@ enum Task {
     Chain(simulations::Options),
     /// Simulate 5,000 seeded schedules of faults, restores and changed subscriptions for durable messages
     Messages(simulations::Options),
+    /// Simulate 200 bad updates, and 200 good ones during outages, at a low and a high rate of calls
+    Updates(simulations::Options),
     /// Run the benchmarks
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
@@ -112,6 +114,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Bundles(options) => simulations::run("bundles::", "1-10000", options),
         Task::Chain(options) => simulations::run("chain::", "1-2000", options),
         Task::Messages(options) => simulations::run_messages(options),
+        Task::Updates(options) => simulations::run_updates(options),
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Manual => manual::run(),

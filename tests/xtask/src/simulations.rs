@@ -1,10 +1,10 @@
-//! Long runs of the seeded simulations of replicated stores, of bundles, of a chain and of messages.
+//! Long runs of the seeded simulations of replicated stores, of bundles, of a chain, of messages and of updates.
 
 use anyhow::{Result, ensure};
 
 use crate::command;
 
-/// Options of `cargo xtask stores`, `bundles`, `chain` and `messages`.
+/// Options of `cargo xtask stores`, `bundles`, `chain`, `messages` and `updates`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// One seed, or a range of them
@@ -14,14 +14,20 @@ pub(crate) struct Options {
 
 /// Runs the chosen seeds, or else `all`, in the simulator's tests whose names contain `filter`.
 pub(crate) fn run(filter: &str, all: &str, options: &Options) -> Result<()> {
-    run_tests(&["--lib", "--test", "simulation", filter], all, options)
+    run_tests(&["wattle-sim", "--lib", "--test", "simulation", filter], all, options)
 }
 
 /// Runs the chosen seeds, or else 5,000, in the model of messages.
 pub(crate) fn run_messages(options: &Options) -> Result<()> {
-    run_tests(&["--test", "messages"], "1-5000", options)
+    run_tests(&["wattle-sim", "--test", "messages"], "1-5000", options)
 }
 
+/// Runs the chosen seeds, or else 200, in the model of updates that are judged by their outcomes.
+pub(crate) fn run_updates(options: &Options) -> Result<()> {
+    run_tests(&["wattle-mesh-core", "--test", "machines", "at_any_rate"], "1-200", options)
+}
+
+/// `tests` begins with the package.
 fn run_tests(tests: &[&str], all: &str, options: &Options) -> Result<()> {
     let seeds = options.seeds.as_deref().unwrap_or(all);
     let (first, last) = seeds.split_once('-').unwrap_or((seeds, seeds));
@@ -31,6 +37,6 @@ fn run_tests(tests: &[&str], all: &str, options: &Options) -> Result<()> {
         "`{seeds}` is not a seed or a range of seeds; write 17 or 1-10000"
     );
     let mut cargo = command::cargo_for_tests();
-    cargo.args(["test", "-p", "wattle-sim"]).args(tests);
+    cargo.args(["test", "-p"]).args(tests);
     command::run(cargo.args(["--", "--nocapture"]).env("WATTLE_MODEL_SEEDS", seeds))
 }

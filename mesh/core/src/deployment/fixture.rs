@@ -34,6 +34,7 @@ pub(crate) struct ChainNode {
     pub(crate) serves_http: bool,
     pub(crate) runs: Runs,
     pub(crate) backlog: BTreeMap<AppName, Backlog>,
+    pub(crate) failing_handlers: crate::outcomes::FailingHandlers,
 }
 
 impl ChainNode {
@@ -148,6 +149,7 @@ impl Chain {
             serves_http: true,
             runs: Runs::default(),
             backlog: BTreeMap::new(),
+            failing_handlers: BTreeMap::new(),
         });
         self.nodes.last_mut().unwrap()
     }
@@ -175,6 +177,7 @@ impl Chain {
             serves_http: node.serves_http,
             runs: &node.runs,
             backlog: &node.backlog,
+            failing_handlers: &node.failing_handlers,
             last_contact: (node.status != NodeStatus::Alive).then_some(UnixMillis(543)),
         });
         let nodes: Vec<ObservedNode<'_>> = nodes.collect();

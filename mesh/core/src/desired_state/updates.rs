@@ -158,8 +158,7 @@ impl DesiredState {
     pub fn declares_store(&self, store: &ComponentId) -> bool {
         let update = self.update(&store.app);
         let others = update.map(AppUpdate::other_versions).unwrap_or_default();
-        let coming =
-            update.filter(|it| !matches!(it.outcome, Outcome::WentBack(_))).map(|it| &it.declared);
+        let coming = update.filter(|it| !it.outcome.is_abandoned()).map(|it| &it.declared);
         let mut versions = self.unlocalized(&store.app).into_iter().chain(coming).chain(&others);
         versions
             .any(|app| app.providers.get(&store.name).is_some_and(|spec| spec.kind.is_stateful()))

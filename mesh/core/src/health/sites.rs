@@ -9,7 +9,9 @@ use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
 use super::availability::{cut_off, fails_on, no_machine, obstacle};
-use super::{AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas};
+use super::{
+    AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas, work,
+};
 use crate::deployment::{
     DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, ReplicaTrouble,
     SiteRef,
@@ -56,6 +58,7 @@ pub(super) fn assess<'a>(
     }
     let unlabelled = assessor.add_unlabelled(app);
     let backlog = assessor.add_backlogs(app);
+    assessor.add_failing_handlers(app);
     if observer.is_leaf {
         assessor.add_horizon(observer);
     } else {
@@ -74,6 +77,9 @@ pub(super) fn assess<'a>(
     });
     let Assessor { sites, findings, premature, mut carried, .. } = assessor;
     let mut sites: Vec<SiteHealth<'a>> = sites.into_values().collect();
+    // The office holds the messages for a site that is silent, and those of all sites wait for an office that is.
+    let has_silent = sites.iter().any(|site| site.state == ServiceState::NoContact);
+    let own = deployment.node(observer.node).map(ObservedNode::cell_site);
     for health in &mut sites {
         if health.state.is_silent() {
             // Whatever it reported is outdated, unlike what the records say.
@@ -93,6 +99,10 @@ pub(super) fn assess<'a>(
             let all = std::mem::take(&mut health.findings);
             health.findings = all.into_iter().map(behind_migrations).collect();
         }
+        let is_explained = health.state.is_silent()
+            || has_failure(&health.findings)
+            || (has_silent && (health.site == own || observer.is_leaf));
+        health.findings.extend(work::overdue(health.backlog, "").filter(|_| !is_explained));
         health.findings.extend(parked(health.backlog, ""));
         let update = health.site.and_then(observer.update);
         health.lacks_values = update.as_ref().is_some_and(|finding| finding.level == Waiting);
@@ -408,11 +418,28 @@ impl<'d, 'a> Assessor<'d, 'a> {
             for sum in [&mut total, health.map_or(&mut elsewhere, |health| &mut health.backlog)] {
                 sum.waiting = sum.waiting.saturating_add(held.waiting);
                 sum.parked = sum.parked.saturating_add(held.parked);
+                sum.waited_minutes = sum.waited_minutes.max(held.waited_minutes);
                 sum.lost = crate::backlog::period(sum.lost.iter().chain(&held.lost));
             }
         }
         self.findings.extend(parked(elsewhere, " at other sites"));
+        if self.sites.values().all(|site| !site.state.is_silent() && !has_failure(&site.findings)) {
+            self.findings.extend(work::overdue(elsewhere, " at other sites"));
+        }
         total
+    }
+
+    /// Adds the handlers that fail, unless the site has a finding that explains them.
+    fn add_failing_handlers(&mut self, app: &App) {
+        let explained = self.sites.values().filter(|site| has_failure(&site.findings));
+        let explained: BTreeSet<Site<'a>> = explained.map(|health| health.site).collect();
+        for (site, finding) in work::failing_handlers(self.deployment, app) {
+            if self.deployment.is_offline(site) {
+                self.carry(Some(site), HealthFinding { level: Warning, ..finding });
+            } else if !explained.contains(&Some(site)) {
+                self.note(Some(site), finding);
+            }
+        }
     }
 
     /// Lists the sites whose machines were all revoked, until they get new ones or are closed.
@@ -493,6 +520,11 @@ fn behind_migrations(finding: HealthFinding) -> HealthFinding {
         .as_ref()
         .is_some_and(|why| ReplicaTrouble::of(why) == ReplicaTrouble::MigrationFailed);
     if is_migration { HealthFinding { level: Warning, ..finding } } else { finding }
+}
+
+/// Whether any of `findings` makes a site fail. A failed migration does not, while the components run.
+fn has_failure(findings: &BTreeSet<HealthFinding>) -> bool {
+    findings.iter().cloned().map(behind_migrations).any(|finding| finding.level == Failure)
 }
 
 fn is_same_contact(node: Option<UnixMillis>, site: Option<UnixMillis>) -> bool {

@@ -145,6 +145,39 @@ fn an_app_waits_for_its_machines_and_a_new_site_starts() {
 }
 
 #[test]
+fn a_site_fails_while_a_handler_does_unless_another_finding_explains_that() {
+    let mut chain = Chain::new(&["north", "south"]);
+    let calls = wattle_contracts::record::Handler::Calls(id("till").name).key();
+    for name in ["north-1", "north-2", "south-2"] {
+        chain.node(name).failing_handlers.insert(id("till").app, [calls].into());
+    }
+    let why = "calls of till fail on north-1 and north-2; see: wattle logs chain";
+    assert_eq!(site(&chain, "north"), (Failing, why.into()));
+
+    chain.lose("south-1");
+    let why = "the data of chain/shop is on south-1, which can't be reached";
+    assert_eq!(site(&chain, "south"), (Failing, why.into()));
+    chain.lose("north");
+    assert_eq!(site(&chain, "north"), (NoContact, String::new()));
+}
+
+#[test]
+fn old_messages_need_attention_unless_they_wait_for_a_silent_site() {
+    let mut chain = Chain::new(&["north", "south"]);
+    let old = Backlog { waiting: 3, waited_minutes: 60, ..Backlog::default() };
+    for name in ["hq-1", "north-1"] {
+        chain.node(name).backlog.insert(id("till").app, old);
+    }
+    let warning =
+        (Serving, "messages have waited for more than 1h; see: wattle message outbox".into());
+    assert_eq!(site(&chain, "hq"), warning);
+
+    chain.lose("south");
+    assert_eq!(site(&chain, "hq"), (Serving, String::new()));
+    assert_eq!(site(&chain, "north"), warning);
+}
+
+#[test]
 fn rollbacks_parked_messages_and_missing_labels_need_attention() {
     let mut chain = Chain::new(&["late", "north"]);
     assert_eq!(site(&chain, "late"), (Serving, "rolled back: no probe".into()));
@@ -153,11 +186,11 @@ fn rollbacks_parked_messages_and_missing_labels_need_attention() {
         chain
             .node(name)
             .backlog
-            .insert(id("till").app, Backlog { waiting: 3, parked: 1, lost: None });
+            .insert(id("till").app, Backlog { waiting: 3, parked: 1, ..Backlog::default() });
     }
     assert!(site(&chain, "north").1.starts_with("2 messages are parked;"));
     assess(&chain, "hq-1", |health| {
-        assert_eq!(health.backlog, Backlog { waiting: 9, parked: 3, lost: None });
+        assert_eq!(health.backlog, Backlog { waiting: 9, parked: 3, ..Backlog::default() });
         assert_eq!(health.unlabelled, [node_id("stray")].into());
         let texts: Vec<&str> = health.findings.iter().map(|one| one.text.as_str()).collect();
         assert!(texts[0].starts_with("1 message is parked at other sites"), "{texts:?}");

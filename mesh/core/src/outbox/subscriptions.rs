@@ -3,6 +3,7 @@
 mod sources;
 mod versions;
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,6 +107,21 @@ fn handlers(app: &App) -> impl Iterator<Item = (LocalName, &Option<String>, &Lab
     components.chain(outlets)
 }
 
+/// `previous` with the groups that only `next` has, so that their messages wait for its return from a provisional rollback.
+fn with_added_groups(previous: &App, next: &App) -> App {
+    let mut both = previous.clone();
+    let is_known = |group: &LocalName| previous.subscriptions.iter().any(|old| old.group == *group);
+    // A broker keeps its messages itself.
+    let added =
+        next.subscriptions.iter().filter(|one| one.provider.is_none() && !is_known(&one.group));
+    for subscription in added {
+        let Some(spec) = next.components.get(&subscription.component) else { continue };
+        both.components.entry(subscription.component.clone()).or_insert_with(|| spec.clone());
+        both.subscriptions.push(subscription.clone());
+    }
+    both
+}
+
 impl Subscriptions {
     /// The subscriptions of the apps that `records` declare, or of their previous versions after a rollback.
     pub fn declared<'a, I: Iterator<Item = &'a Record>>(records: impl Fn() -> I) -> Self {
@@ -122,28 +138,33 @@ impl Subscriptions {
             LazyCell::new(|| records().filter_map(signed).collect());
         let apps = records().filter_map(Record::app).map(|app| {
             let update = app.update.as_deref().filter(|update| update.sites.is_none());
-            let Some(update) = update else { return app };
+            let Some(update) = update else { return Cow::Borrowed(app) };
             let previous = &*update.previous;
             let is_same = app.subscriptions == previous.subscriptions
                 && app.bridges == previous.bridges
                 && app.providers == previous.providers;
-            let is_rolled_back = || {
+            let outcome = || {
                 let verdicts =
                     verdicts.iter().filter_map(|(node, it)| Some((*node, it.apps.get(&app.name)?)));
-                let outcome = match reader {
+                match reader {
                     Some((me, rights)) => {
                         let counted =
                             verdicts.filter(|(node, _)| rights.may_judge(*node, app, &update.id));
                         Outcome::on_node(me, Some(rights), update, counted)
                     }
                     None => Outcome::of(update, verdicts.map(|(_, verdict)| verdict)),
-                };
-                matches!(outcome, Outcome::WentBack(_))
+                }
             };
-            if !is_same && is_rolled_back() { previous } else { app }
+            match (!is_same).then(outcome) {
+                Some(outcome) if outcome.is_abandoned() => Cow::Borrowed(previous),
+                Some(Outcome::WentBack(_)) => Cow::Owned(with_added_groups(previous, app)),
+                _ => Cow::Borrowed(app),
+            }
         });
+        let apps: Vec<Cow<'_, App>> = apps.collect();
         let sites = records().filter_map(OfflineSite::offline_or_online).collect();
-        let mut all = Self::with_offline_sites(&apps.collect::<Vec<_>>(), sites);
+        let mut all =
+            Self::with_offline_sites(&apps.iter().map(AsRef::as_ref).collect::<Vec<_>>(), sites);
         records().for_each(|record| all.closed_sites.add(record));
         all.reservations = Reservations::new(records());
         all

@@ -1,14 +1,17 @@
 //! Gives the rollouts the placement and the health of the components on trial.
 
-use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, NodeId};
 use wattle_contracts::record::{ComponentSpec, ProviderSpec};
 use wattle_contracts::trust::UnixMillis;
 
 use super::{ReplicaStatus, ReplicaTable};
 use crate::desired_state::DesiredState;
 use crate::live_nodes::LiveNodes;
+use crate::outcomes::Outcomes;
 use crate::placement::place;
-use crate::rollout::{Health, Output, Rollouts, Surroundings, replicas_on_trial, site_label};
+use crate::rollout::{
+    Health, Output, Rollouts, Surroundings, Workload, replicas_on_trial, site_label,
+};
 use crate::routing::carries;
 use crate::time::Time;
 use crate::timers::JOIN_TIME;
@@ -25,6 +28,8 @@ pub struct RolloutInputs<'a> {
     pub replica_count: &'a dyn Fn(&ComponentId, &ComponentSpec) -> u32,
     /// The number of calls of a replica of this node, and the number of those that failed.
     pub call_counts: &'a dyn Fn(&ComponentId) -> (u64, u64),
+    /// The labels of the members that run Wattle 0.3 or earlier.
+    pub older_nodes: &'a [Labels],
     /// Whether this node holds the files of a component.
     pub has_files: &'a dyn Fn(&ComponentSpec) -> bool,
     /// Whether this node has yet to fetch the migrations, the model or the program of a provider.
@@ -47,11 +52,17 @@ impl RolloutInputs<'_> {
     pub fn advance(
         &self,
         rollouts: &mut Rollouts,
-        now: Time,
-        wall: UnixMillis,
+        (now, wall): (Time, UnixMillis),
+        outcomes: &Outcomes,
         has_joined: bool,
     ) -> Vec<Output> {
+        let is_settled = |app: &AppName| self.is_settled(app);
         let surroundings = Surroundings {
+            work: Some(Workload {
+                outcomes,
+                is_settled: &is_settled,
+                older_nodes: self.older_nodes,
+            }),
             placed: |id: &ComponentId, spec: &ComponentSpec| {
                 placed_on_trial(self.nodes, id, spec, (self.replica_count)(id, spec))
             },
@@ -65,6 +76,17 @@ impl RolloutInputs<'_> {
         let (apps, mut out) = (self.desired.updates().map(|update| &update.declared), Vec::new());
         rollouts.handle_timeout(now, wall, apps, &surroundings, &mut out);
         out
+    }
+
+    /// Whether all replicas of `app` on this node serve as they are declared now, except those that can't start at all.
+    fn is_settled(&self, app: &AppName) -> bool {
+        let Self { desired, replicas, .. } = self;
+        let is_down =
+            |id: &ComponentId| replicas.failure(id).is_some() && !replicas.serving.contains_key(id);
+        replicas.statuses.keys().filter(|id| id.app == *app && !is_down(id)).all(|id| {
+            replicas.is_current(desired, id)
+                && desired.startup_check(id).is_none_or(|check| check.update.is_none())
+        })
     }
 
     /// The health of the new version of a component on this node.

@@ -36,8 +36,17 @@ impl Rollouts {
             (trial.granted.len(), trial.held.len(), trial.final_probe.clone(), trial.is_bystander)
         };
         let before = in_force(trial);
+        let was_done = verdict.is_done;
         let mut has_news = false;
         verdict.is_receiving = false;
+        if let Some(work) = mesh.work {
+            self.observe((now, wall), declared, trial, work, &mut verdict);
+        }
+        self.judge_handlers((now, wall), declared, trial, &mut verdict);
+        if verdict.probation.returns > 0 || verdict.failure.is_some() {
+            has_news = self.record(&app.name, &verdict, wall);
+        }
+
         if self.outcome(&app.name, update) == Outcome::UnderWay {
             verdict.is_receiving = artifacts_of(app).any(mesh.is_arriving);
             // Any node counts, since one node of a cell fetches a file for the others.
@@ -48,7 +57,7 @@ impl Rollouts {
             trial.is_watched = true;
             if mesh.has_joined || (site.is_some() && !needs_trial(app, update)) {
                 self.take_part((now, wall), declared, trial, mesh, &mut verdict);
-                has_news = self.record(&app.name, &verdict, wall);
+                has_news |= self.record(&app.name, &verdict, wall);
             } else {
                 self.wake(now.plus(CHECK_INTERVAL));
             }
@@ -70,6 +79,9 @@ impl Rollouts {
             out.push(Output::Changed(app.name.clone()));
         }
         end(&app.name, trial, outcome, &mut verdict, out);
+        if verdict.is_done && !was_done {
+            verdict.probation.since = Some(wall);
+        }
         self.record(&app.name, &verdict, wall) || has_news
     }
 
@@ -183,8 +195,20 @@ impl Rollouts {
         if is_running {
             self.wake(now.plus(CHECK_INTERVAL));
         }
+        // Without a limit of the app's own, the default one covers only the calls that can't be compared.
+        let is_compared = trial.is_compared
+            && update.policy.max_errors_percent.is_none()
+            && update.previous.components.contains_key(name);
+        let health = match (health, &trial.comparison) {
+            (Health::Running { .. }, Some(comparison)) if is_compared => {
+                let added = comparison.of_added_handlers();
+                Health::Running { calls: added.calls(), failures: added.failures }
+            }
+            (health, _) => health,
+        };
         let why = match trial.judge(now, name, &health, &update.policy) {
             Ok(at) => {
+                let at = if is_running { at.max(trial.undecided_until) } else { at };
                 if is_running {
                     trial.obstacles.remove(name);
                 }
@@ -354,9 +378,11 @@ fn end(
         None => !trial.granted.is_empty() || !verdict.healthy.is_empty(),
     };
     match &outcome {
-        Outcome::UnderWay => return,
+        Outcome::UnderWay if trial.ended.as_ref().and_then(Outcome::failure).is_none() => return,
+        Outcome::UnderWay => {}
         Outcome::Done => verdict.is_done |= had_part,
         Outcome::WentBack(failure) | Outcome::Stopped(failure) if had_part => {
+            verdict.failure.take_if(|own| own.doubt.is_some() && failure.doubt.is_none());
             verdict.failure.get_or_insert_with(|| failure.clone());
         }
         Outcome::WentBack(_) | Outcome::Stopped(_) => {}

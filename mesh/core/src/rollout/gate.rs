@@ -1,6 +1,6 @@
 //! The gate of an update with sites: whether a unit that is no pilot may begin its trial.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{App, PilotVerdict, RolloutUnit, SitePlan, Update};
@@ -45,7 +45,7 @@ impl SiteGate {
                     .is_none_or(|it| it.may_judge(*node, app, &verdict.trial));
             counts.then_some(Report { node: *node, unit, verdict })
         });
-        let reports: Vec<Report<'_>> = reports.collect();
+        let reports = without_outdated(reports.collect());
         match Self::of_pilots(verdicts, &reports, update, plan) {
             Self::Open => Self::of_failures(verdicts, &reports).unwrap_or(Self::Open),
             gate => gate,
@@ -98,4 +98,19 @@ impl SiteGate {
         pending.retain(|unit| !unit.site().is_some_and(is_closed));
         if has_pilots && pending.is_empty() { Self::Open } else { Self::Waiting(pending) }
     }
+}
+
+/// Drops the reports from before the last return of the version to their unit, except final failures. Their writer may be dead.
+fn without_outdated(mut reports: Vec<Report<'_>>) -> Vec<Report<'_>> {
+    let mut returns = BTreeMap::<RolloutUnit, u32>::new();
+    for report in reports.iter().filter(|it| it.verdict.returns > 0) {
+        let most = returns.entry(report.unit.clone()).or_default();
+        *most = report.verdict.returns.max(*most);
+    }
+
+    reports.retain(|Report { unit, verdict, .. }| {
+        let is_final = verdict.failure.is_some() && !verdict.is_provisional;
+        is_final || returns.get(unit).is_none_or(|most| verdict.returns == *most)
+    });
+    reports
 }

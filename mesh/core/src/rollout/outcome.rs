@@ -30,22 +30,31 @@ impl Outcome {
     /// failure takes precedence over reports of success, so that a version that has failed anywhere
     /// stays nowhere.
     pub fn of<'a>(update: &Update, verdicts: impl IntoIterator<Item = &'a UpdateVerdict>) -> Self {
-        let (mut is_done, mut failure) = (false, None);
-        for verdict in verdicts.into_iter().filter(|verdict| verdict.update == update.id) {
-            is_done |= verdict.is_done;
-            failure = failure.into_iter().chain(&verdict.failure).min();
+        let verdicts = verdicts.into_iter().filter(|verdict| verdict.update == update.id);
+        let verdicts: Vec<_> = verdicts.collect();
+        let is_done = verdicts.iter().any(|verdict| verdict.is_done);
+        let counts = |failure: &UpdateFailure| {
+            !is_done || failure.is_from_outcomes || !is_late(update, failure.at)
+        };
+        match UpdateFailure::standing(verdicts, counts) {
+            Some(failure) if update.policy.is_manual => Self::Stopped(failure.clone()),
+            Some(failure) => Self::WentBack(failure.clone()),
+            None if is_done => Self::Done,
+            None => Self::UnderWay,
         }
-        match failure {
-            Some(failure) if !is_done || !is_late(update, failure.at) => {
-                if update.policy.is_manual {
-                    Self::Stopped(failure.clone())
-                } else {
-                    Self::WentBack(failure.clone())
-                }
-            }
-            _ if is_done => Self::Done,
-            _ => Self::UnderWay,
+    }
+
+    /// The failure of the new version, if it has failed.
+    pub fn failure(&self) -> Option<&UpdateFailure> {
+        match self {
+            Self::WentBack(failure) | Self::Stopped(failure) => Some(failure),
+            Self::UnderWay | Self::Done => None,
         }
+    }
+
+    /// Whether the app was rolled back, and the new version does not return by itself.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(self, Self::WentBack(failure) if failure.doubt.is_none())
     }
 
     /// Whether the nodes don't all run one version yet.

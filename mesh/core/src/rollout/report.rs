@@ -14,6 +14,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::Rollouts;
 use super::gate::SiteGate;
 use super::kept::version_id;
+use super::pilot_run;
 use super::unit::{UnitVerdicts, can_run, is_host, site_label, unit_of};
 use super::window::NextSwitch;
 use crate::health::list;
@@ -202,7 +203,7 @@ pub enum SitesPhase {
     Updating,
     /// The selected units have finished, and the others wait for the operator.
     Confined,
-    /// No unit is busy, and the update goes on when a maintenance window opens.
+    /// No unit is busy, and the update goes on when a maintenance window opens, or when the pilots have run it long enough.
     Scheduled,
     /// A pilot can't prove the version, or it has failed at one, or at too many other sites.
     Blocked,
@@ -226,6 +227,8 @@ pub struct SitesOverview {
     /// Whether a site that has yet to begin waits for its maintenance window.
     pub has_window: bool,
     gate: SiteGate,
+    /// The time and the successes that the app requires of a pilot, as text.
+    pilot_run: Option<String>,
     /// The selector of `--only`, or else of the pilots, as text.
     selector: String,
 }
@@ -331,6 +334,7 @@ impl SiteReport<'_> {
             unplaced: unplaced.collect(),
             has_window,
             gate: self.gate.clone(),
+            pilot_run: self.staged.and_then(|(update, _)| pilot_run::describe(&update.policy)),
             selector: selector.unwrap_or_default(),
         };
         overview.phase = overview.phase(is_partial);
@@ -358,6 +362,9 @@ impl SiteReport<'_> {
         match (last.version.and_then(|tried| verdicts.failure_of(tried)), subject) {
             (Some(why), _) if is_manual => return SiteUpdate::Stopped(why.into()),
             (Some(why), TrialSubject::Version) => return SiteUpdate::RolledBack(why.into()),
+            (Some(why), TrialSubject::Both) if verdicts.is_in_doubt(trial) => {
+                return SiteUpdate::RolledBack(why.into());
+            }
             _ if is_outdated => {
                 // The verdict of a lost machine outranks every trial without its values.
                 let lost = self.lost_since(supply.as_ref(), last.version.cloned());
@@ -577,7 +584,10 @@ impl SitesOverview {
                         Some(UnitStatus { update: SiteUpdate::LacksValues(_), .. }) => {
                             format!("{pilot} lacks a value")
                         }
-                        Some(_) => format!("{pilot} has not proven it"),
+                        Some(one) => match self.pilot_run.as_ref().filter(|_| one.update.runs()) {
+                            Some(required) => format!("{pilot} has yet to run it {required}"),
+                            None => format!("{pilot} has not proven it"),
+                        },
                     }
                 });
                 let absent = named(absent.collect()).unwrap_or_else(|| "there is none yet".into());
@@ -653,15 +663,25 @@ impl SitesOverview {
             && !any(|one| one.update.runs() || matches!(one.update, SiteUpdate::Stopped(_)));
         let is_unknown = |pilot: &RolloutUnit| self.units.iter().all(|one| one.unit != *pilot);
         let is_scheduled = any(|one| one.update.next_switch().is_some());
+        let has_run = self.pilot_run.is_some();
         let is_on_schedule = |pilot: &RolloutUnit| {
-            self.units.iter().any(|one| one.unit == *pilot && one.update.next_switch().is_some())
+            self.units.iter().filter(|one| one.unit == *pilot).any(|one| {
+                one.update.next_switch().is_some()
+                    || (has_run && one.is_reachable && one.update.runs())
+            })
         };
         match &self.gate {
             _ if is_busy => SitesPhase::Updating,
             SiteGate::Waiting(pending) if is_partial && pending.iter().all(is_unknown) => {
-                if self.has_window { SitesPhase::Scheduled } else { SitesPhase::Updating }
+                if self.has_window || has_run {
+                    SitesPhase::Scheduled
+                } else {
+                    SitesPhase::Updating
+                }
             }
-            SiteGate::Waiting(pending) if is_scheduled && pending.iter().all(is_on_schedule) => {
+            SiteGate::Waiting(pending)
+                if (is_scheduled || !pending.is_empty()) && pending.iter().all(is_on_schedule) =>
+            {
                 SitesPhase::Scheduled
             }
             SiteGate::Open if is_scheduled => SitesPhase::Scheduled,

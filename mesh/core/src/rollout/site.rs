@@ -217,6 +217,11 @@ impl SiteTrial {
         self.is_previous_stopped = true;
     }
 
+    /// Whether the other units wait for this one.
+    pub(super) fn is_pilot(&self) -> bool {
+        self.pilot.is_some()
+    }
+
     /// Whether this node is about to leave an earlier version.
     pub(super) fn is_behind(&self) -> bool {
         self.is_behind
@@ -243,7 +248,9 @@ impl SiteTrial {
                 };
             }
             failed.clone_from(&known.failed);
-            if last.failure.is_some() && !failed.contains(&last.update) {
+            let is_base = self.base.as_ref().is_some_and(|it| it.trial(&self.unit) == last.update);
+            let has_failed = last.failure.as_ref().is_some_and(|it| it.doubt.is_none() || !is_base);
+            if has_failed && !failed.contains(&last.update) {
                 failed.push(last.update.clone());
             }
             failed.drain(..failed.len().saturating_sub(MAX_FAILED_TRIALS));
@@ -273,11 +280,14 @@ impl SiteTrial {
             return self.pilot_verdict(rollouts, app);
         }
 
-        let report = self.announces_failure.then(|| self.pilot_verdict(rollouts, app))??;
-        report
-            .failure
-            .is_some()
-            .then(|| PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report })
+        let report = rollouts.hardening().and_then(|_| self.pilot_verdict(rollouts, app))?;
+        if report.failure.is_some() {
+            let report = PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report };
+            return self.announces_failure.then_some(report);
+        }
+        // A failure that was withdrawn must not go on halting the update.
+        let is_withdrawn = report.returns > 0 && self.target.subject != TrialSubject::Values;
+        is_withdrawn.then_some(PilotVerdict { is_proven: false, ..report })
     }
 
     /// The result of the trial, as a pilot reports it.
@@ -287,30 +297,38 @@ impl SiteTrial {
         // The other sites know neither the values of this one nor their revisions.
         let version = self.setback.as_ref().map_or(&self.target, |setback| &setback.version);
         let trial = self.unit.trial(&version.id, version.retries);
-        let mut report = PilotVerdict { trial, is_proven: false, failure: None };
+        let mut report = PilotVerdict { trial, ..PilotVerdict::default() };
         if self.setback.is_some() {
             return Some(PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report });
         }
 
+        let probation = rollouts.probation_of(app, update);
+        let has_run = !update.policy.has_pilot_run() || rollouts.is_piloted(app, update);
+        report.returns = probation.returns;
         let outcome = match (self.target.subject, rollouts.outcome(app, update)) {
             (TrialSubject::Values, _) => {
                 let verdicts = rollouts.verdicts.unit(app, &self.unit, Hlc::default());
+                let stored = stored(rollouts, app, &report);
                 if verdicts.has_proven_version(&update.id) {
-                    return Some(PilotVerdict { is_proven: true, ..report });
+                    let is_proven = has_run || stored.is_some_and(|stored| stored.is_proven);
+                    let returns = stored.map_or(0, |stored| stored.returns);
+                    return Some(PilotVerdict { is_proven, returns, ..report });
                 }
-                let stored = rollouts.verdicts.pilots.get(&rollouts.me)?.apps.get(app);
-                return stored.filter(|stored| stored.trial == report.trial).cloned();
+                return stored.cloned();
             }
             // The trial with the proven values decides.
-            (TrialSubject::Both, Outcome::WentBack(_)) => Outcome::UnderWay,
+            (TrialSubject::Both, Outcome::WentBack(failure)) if failure.doubt.is_none() => {
+                Outcome::UnderWay
+            }
             (_, outcome) => outcome,
         };
         match outcome {
-            Outcome::UnderWay if is_planned => return None,
+            Outcome::UnderWay if is_planned && report.returns == 0 => return None,
             Outcome::UnderWay => {}
             Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
                 let is_private =
                     !self.newest.site.uses.is_empty() || rollouts.hardening().is_some();
+                report.is_provisional = failure.doubt.is_some();
                 report.failure =
                     Some(if is_private { AT_CENTRAL_SITE.into() } else { failure.why });
             }
@@ -322,13 +340,25 @@ impl SiteTrial {
                         || (self.tries_shared() && can_run(spec, &self.labels))
                 };
                 let mut changed = on_trial(&self.app, update).map(|(_, spec)| spec);
-                report.is_proven =
-                    rollouts.verdicts.on(app, &update.id).any(|(_, one)| one.is_done)
-                        || !changed.any(|spec| spec.max_replicas() > 0 && is_due(spec));
+                let is_done = rollouts.verdicts.on(app, &update.id).any(|(_, one)| one.is_done);
+                // The previous version has succeeded where this one failed, so a second trial must pass first.
+                let is_cleared = probation.retried.is_subset(&probation.passed);
+                report.is_proven = (is_done && has_run && is_cleared)
+                    || !changed.any(|spec| spec.max_replicas() > 0 && is_due(spec));
             }
         }
         Some(report)
     }
+}
+
+/// This node's report to all sites on the trial of `report`, if the records have one.
+fn stored<'a>(
+    rollouts: &'a Rollouts,
+    app: &AppName,
+    report: &PilotVerdict,
+) -> Option<&'a PilotVerdict> {
+    let stored = rollouts.verdicts.pilots.get(&rollouts.me)?.apps.get(app);
+    stored.filter(|stored| stored.trial == report.trial)
 }
 
 /// Whether `next` declares other migrations for any provider of `app`.

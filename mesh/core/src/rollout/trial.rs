@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, LocalName, NodeId};
-use wattle_contracts::record::{App, ComponentSpec, Update, UpdatePolicy};
+use wattle_contracts::record::{App, ComponentSpec, Doubt, Update, UpdatePolicy};
 use wattle_contracts::trust::UnixMillis;
 
+use super::comparison::Comparison;
 use super::{Health, MIN_CALLS, MIN_CALLS_BY_DEFAULT, Outcome, START_PATIENCE, on_trial};
 use crate::time::Time;
 
@@ -47,8 +48,24 @@ pub(super) struct Trial {
     pub(super) is_watched: bool,
     /// Its outcome, once it has ended.
     pub(super) ended: Option<Outcome>,
+    /// The outcomes of the handlers in both versions.
+    pub(super) comparison: Option<Comparison>,
+    /// Whether those take the place of the default limit for errors.
+    pub(super) is_compared: bool,
+    /// Whether they may still roll the version back.
+    pub(super) is_judged: bool,
+    /// Whether further calls may change the verdict.
+    pub(super) needs_outcomes: bool,
+    /// The time until which no component counts as healthy, because calls are awaited.
+    pub(super) undecided_until: Time,
+    /// The doubt of the provisional failure that stood at the last step.
+    pub(super) doubt: Option<Doubt>,
+    /// The successes at a pilot that the verdict lacks.
+    pub(super) unrecorded: u32,
     /// Its local expiry time, and the deadline from which that was computed.
     expires: Option<(Time, UnixMillis)>,
+    /// Whether it was rolled back provisionally, so that the deadline in its record no longer applies.
+    has_returned: bool,
     /// The last time at which files were arriving at a node, and whether they still are.
     arrival: Option<(Time, bool)>,
     running: BTreeMap<LocalName, Running>,
@@ -84,7 +101,15 @@ impl Trial {
             is_bystander: false,
             is_watched: false,
             ended: None,
+            comparison: None,
+            is_compared: false,
+            is_judged: false,
+            needs_outcomes: false,
+            undecided_until: Time::ZERO,
+            doubt: None,
+            unrecorded: 0,
             expires: None,
+            has_returned: false,
             arrival: None,
             running: BTreeMap::new(),
             failing: BTreeMap::new(),
@@ -119,7 +144,11 @@ impl Trial {
         }
         let left = Duration::from_millis(update.deadline.0.saturating_sub(wall.0));
         let time = update.policy.time();
-        let left = if left.is_zero() || update.is_staged() { time } else { left.min(time) };
+        let left = if left.is_zero() || update.is_staged() || self.has_returned {
+            time
+        } else {
+            left.min(time)
+        };
         let at = now.plus(left);
         self.expires = Some((at, update.deadline));
         at
@@ -128,6 +157,12 @@ impl Trial {
     /// Gives the update its whole time from the next call of [`Trial::expires`], if its deadline has passed by then.
     pub(super) fn suspend_deadline(&mut self) {
         self.expires = None;
+    }
+
+    /// Gives the update its whole time once it returns from a provisional rollback.
+    pub(super) fn restart_deadline(&mut self) {
+        self.expires = None;
+        self.has_returned = true;
     }
 
     /// Gives the next failed start of a component the whole of [`START_PATIENCE`].

@@ -23,6 +23,11 @@ pub(super) struct Screen {
 }
 
 impl Rights {
+    /// Whether `node` is `me`, or may act for the site of `me`.
+    pub(super) fn speaks_for_site_of(&self, node: NodeId, me: NodeId) -> bool {
+        node == me || self.site_of(me).is_some_and(|own| self.speaks_for(node, &own))
+    }
+
     /// Whether the verdict of `node` counts for the update of `app`, or the trial in one unit, with this `id`.
     pub fn may_judge(&self, node: NodeId, app: &App, id: &str) -> bool {
         if self.is_central(node) {
@@ -61,13 +66,11 @@ impl Outcome {
         };
 
         let all: Vec<_> = verdicts.collect();
-        let own = rights.site_of(me);
-        let is_trusted = |node: NodeId| {
-            node == me || own.as_ref().is_some_and(|own| rights.speaks_for(node, own))
-        };
-        let trusted = all.iter().filter(|(node, _)| is_trusted(*node));
+        let trusted = all.iter().filter(|(node, _)| rights.speaks_for_site_of(*node, me));
         match Self::of(update, trusted.map(|(_, verdict)| *verdict)) {
             Self::Done => Self::Done,
+            // No other site withdraws a failure.
+            failed if failed.failure().is_some_and(|it| it.is_from_outcomes) => failed,
             _ => Self::of(update, all.iter().map(|(_, verdict)| *verdict)),
         }
     }

@@ -173,9 +173,21 @@ impl<'a> UnitVerdicts<'a> {
         self.all.iter().copied().filter(move |(_, verdict, _)| verdict.update == trial)
     }
 
-    /// The first failure of a trial.
+    /// The failure of a trial, unless that was withdrawn.
     pub(super) fn failure(&self, trial: &str) -> Option<&'a UpdateFailure> {
-        self.on(trial).filter_map(|(_, verdict, _)| verdict.failure.as_ref()).min()
+        // A node that was off may have missed the return, and the others have gone on from that version.
+        let is_base = || {
+            let mut bases = self.all.iter().filter_map(|(_, _, site)| site.base.as_ref());
+            bases.any(|base| base.trial(&self.unit) == trial)
+        };
+        let verdicts = self.on(trial).map(|(_, verdict, _)| verdict);
+        UpdateFailure::standing(verdicts, |failure| failure.doubt.is_none() || !is_base())
+    }
+
+    /// Whether a trial has failed, and its version may yet return.
+    pub(super) fn is_in_doubt(&self, trial: &str) -> bool {
+        self.failure(trial).is_some_and(|failure| failure.doubt.is_some())
+            && self.failed_earlier().all(|failed| failed != trial)
     }
 
     /// Whether a trial has failed on any node, also if that has begun another since.
@@ -186,8 +198,7 @@ impl<'a> UnitVerdicts<'a> {
     /// Whether any trial of the version `id` has failed.
     pub(super) fn has_rejected(&self, id: &str) -> bool {
         let is_of_it = |trial: &str| trial.split_once('.').is_some_and(|(of, _)| of == id);
-        self.failed_earlier().any(is_of_it)
-            || self.all.iter().any(|(_, one, site)| one.failure.is_some() && site.target.id == id)
+        self.failed_earlier().any(is_of_it) || self.failures().any(|(version, _)| version.id == id)
     }
 
     /// Whether a node has seen a trial succeed.
@@ -221,10 +232,8 @@ impl<'a> UnitVerdicts<'a> {
 
     /// Like [`Self::failure_of`], or else the reason why `version` has failed with other values.
     pub(super) fn any_failure_of(&self, version: &SiteVersion) -> Option<&'a str> {
-        let current = self.all.iter().filter_map(|&(_, verdict, site)| {
-            Some((&site.target, verdict.failure.as_ref()?.why.as_str()))
-        });
-        let other = current
+        let other = self
+            .failures()
             .chain(self.setbacks())
             .find(|(failed, _)| failed.id == version.id && failed.retries == version.retries);
         self.failure_of(version).or(other.map(|(_, why)| why))
@@ -285,6 +294,14 @@ impl<'a> UnitVerdicts<'a> {
     /// The ids of the versions that its nodes report as [abandoned](SiteVerdict::abandoned).
     pub(super) fn abandoned(&self) -> impl Iterator<Item = &'a str> {
         self.all.iter().filter_map(|(_, _, site)| site.abandoned.as_deref())
+    }
+
+    /// The versions whose trial a node is still at, and that have failed, each with the reason.
+    fn failures(&self) -> impl Iterator<Item = (&'a SiteVersion, &'a str)> {
+        let failed = self.all.iter().filter(|(_, verdict, _)| verdict.failure.is_some());
+        failed.filter_map(|&(_, verdict, site)| {
+            Some((&site.target, self.failure(&verdict.update)?.why.as_str()))
+        })
     }
 
     fn failed_earlier(&self) -> impl Iterator<Item = &'a str> {

@@ -193,8 +193,10 @@ impl ValueChooser<'_> {
         !self.lacks(version).is_empty() || self.unit.lacks().any(|name| unfit.contains(name))
     }
 
+    /// Whether the trial of `version` has failed for good. The unit stays at one whose version may return.
     fn has_failed(&self, version: &SiteVersion) -> bool {
-        self.unit.has_failed(&version.trial(self.unit.unit()))
+        let trial = version.trial(self.unit.unit());
+        self.unit.has_failed(&trial) && !self.unit.is_in_doubt(&trial)
     }
 
     /// Whether a node is still at the trial of `version`, and reports its failure.

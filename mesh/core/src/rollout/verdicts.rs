@@ -61,6 +61,11 @@ impl Verdicts {
         self.rights.as_ref()?.hardening()
     }
 
+    /// Whether `node` speaks for the site of the node `me`, as every node does unless the mesh is hardened.
+    pub(super) fn is_trusted_by(&self, me: NodeId, node: NodeId) -> bool {
+        self.rights.as_ref().is_none_or(|it| !it.is_hardened() || it.speaks_for_site_of(node, me))
+    }
+
     /// Whether `on` may select `node` by its bound labels.
     pub(super) fn may_select(&self, on: &LabelSelector, node: NodeId) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.bound_labels(node).may_match(on))

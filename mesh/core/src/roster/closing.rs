@@ -393,7 +393,7 @@ mod tests {
             node: NodeId::from_bytes([number; 32]),
             name: format!("till-{number}"),
             can_drain: true,
-            backlog: Backlog { waiting, parked: 0, lost: None },
+            backlog: Backlog { waiting, parked: 0, ..Backlog::default() },
         }
     }
 

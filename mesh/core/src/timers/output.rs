@@ -75,6 +75,13 @@ pub enum Output {
         /// The run on the other node.
         there: TimerRun,
     },
+    /// Report that a timer which failed here has succeeded on another node, and stays there.
+    Relieved {
+        /// The timer.
+        timer: TimerId,
+        /// The other node.
+        node: NodeId,
+    },
     /// Report that a later version has declared a timer which this one can't run.
     Unknown {
         /// The timer.

@@ -82,6 +82,15 @@ impl Timers {
                 out.push(Output::RanTwice { timer: id.clone(), here, node, there });
             }
         }
+        let has_succeeded = run.ended.is_some() && run.failure.is_none();
+        let has_failed_here =
+            |here: &TimerRun| here.failure.is_some() && here.planned < run.planned;
+        if has_succeeded
+            && runs.get(&self.me).is_some_and(has_failed_here)
+            && !std::mem::replace(&mut timer.is_relieved, true)
+        {
+            out.push(Output::Relieved { timer: id.clone(), node });
+        }
         if timer.held_back.is_some_and(|held_back| held_back <= run.planned) {
             timer.held_back = None;
             out.push(Output::RanElsewhere { timer: id, node, there: run.clone() });
@@ -102,16 +111,21 @@ pub(super) fn begin(
         let mut others = runs.iter().filter(|(node, run)| **node != me && counts(run));
         counts(own) && others.all(|(_, run)| run.planned < own.first)
     };
-    let (first, count) = match runs.get(&me).filter(goes_on) {
+    let streak = runs.get(&me).filter(goes_on);
+    let (first, count) = match streak {
         Some(own) if own.planned < planned => (own.first, own.count.saturating_add(1)),
         Some(own) => (own.first, own.count),
         None => (planned, 1),
     };
     let (ended, interrupted, failure) = (None, false, None);
-    TimerRun { planned, first, count, began: wall, ended, interrupted, failure }
+    let failed = streak.map_or(0, |own| own.failed);
+    TimerRun { planned, first, count, began: wall, ended, interrupted, failure, failed }
 }
 
-pub(super) fn end(run: &mut TimerRun, wall: UnixMillis, failure: Option<&str>) {
+/// Ends a run after this number of `attempts`.
+pub(super) fn end(run: &mut TimerRun, wall: UnixMillis, attempts: u32, failure: Option<&str>) {
     run.ended = Some(wall);
     run.failure = failure.map(TimerRun::short_failure);
+    run.failed =
+        failure.map_or(0, |_| run.failed.saturating_add(attempts).min(TimerRun::MAX_FAILED));
 }

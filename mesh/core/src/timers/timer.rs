@@ -30,6 +30,8 @@ pub(super) struct Timer {
     pub(super) phase: Phase,
     /// The first time that was held back since this node has lost the majority.
     pub(super) held_back: Option<UnixMillis>,
+    /// Whether another node has succeeded since this one last ran it and failed.
+    pub(super) is_relieved: bool,
     /// For each other node, the time up to which duplicate runs have been reported.
     pub(super) told: BTreeMap<NodeId, UnixMillis>,
 }
@@ -77,6 +79,7 @@ impl Timer {
             leads_since: None,
             phase: Phase::Idle,
             held_back: None,
+            is_relieved: false,
             told: BTreeMap::new(),
         })
     }

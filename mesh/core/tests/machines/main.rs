@@ -11,6 +11,7 @@ mod links;
 mod membership;
 mod mux;
 mod outbox;
+mod outcomes;
 mod pacer;
 mod redial;
 mod renewal;

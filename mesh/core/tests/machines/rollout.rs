@@ -203,6 +203,7 @@ impl World {
                 }
             },
             labels: &|_| None,
+            work: None,
             has_files: &|_| true,
             lacks_provider_file: &|_| false,
             is_arriving: &|_| false,

@@ -59,6 +59,8 @@ struct World {
     /// The side of a network partition that each node is on.
     sides: Vec<bool>,
     fails: bool,
+    /// The only node on which calls succeed, if there is one.
+    cable: Option<usize>,
     /// The error of all wall clocks, in milliseconds.
     offset: i64,
     ran: Vec<(usize, Firing)>,
@@ -81,6 +83,7 @@ impl World {
             machines: (0..count).map(machine).collect(),
             sides: vec![false; count],
             fails: false,
+            cable: None,
             offset: 0,
             ran: Vec::new(),
             reported: Vec::new(),
@@ -173,7 +176,7 @@ impl World {
     fn step(&mut self, number: usize) {
         let (wall, now) = (self.wall(), self.now);
         let members: BTreeSet<NodeId> = (0..self.machines.len()).map(id).collect();
-        let fails = self.fails;
+        let fails = self.fails || self.cable.is_some_and(|cable| cable != number);
         let machine = &mut self.machines[number];
         let Some(timers) = &mut machine.timers else { return };
         let local = Time::since_start(Duration::from_millis(now - machine.started));
@@ -303,6 +306,44 @@ fn a_component_that_fails_is_called_again_a_few_times_until_the_next_time_is_due
     assert!(world.reported.iter().all(|one| matches!(one, Output::Failed { .. })));
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn a_timer_follows_the_node_on_which_it_succeeds_and_runs_no_time_twice(
+        count in 2..5usize, cables in prop::collection::vec(0..5usize, 3), seed in any::<u64>(),
+    ) {
+        let mut world = World::new(count, seed);
+        for cable in cables {
+            // No node has the last cable.
+            world.cable = Some(cable.min(count));
+            world.run(EVERY * 4 * count as u64);
+            let from = world.ran.len();
+            world.run(EVERY * 4 * count as u64);
+            let nodes: BTreeSet<usize> = world.ran[from..].iter().map(|(node, _)| *node).collect();
+            prop_assert_eq!(nodes, if cable < count { [cable].into() } else { (0..count).collect::<BTreeSet<_>>() });
+        }
+        for timer in ["each-side", "majority"] {
+            let counts = world.counts(timer, 0, world.now);
+            prop_assert!(counts.iter().all(|count| *count <= 1), "{timer}: {counts:?}");
+        }
+    }
+}
+
+#[test]
+fn a_failing_timer_stays_if_an_older_node_would_not_take_it() {
+    let mut world = World::new(2, 1);
+    world.fails = true;
+    for machine in &mut world.machines {
+        machine.timers.as_mut().unwrap().handle_older_nodes([id(1)].into());
+    }
+
+    world.run(EVERY * 10);
+    let ran = world.ran.iter().filter(|(_, firing)| firing.timer.name.as_str() == "each-side");
+    assert_eq!(ran.map(|(node, _)| node).collect::<BTreeSet<_>>().len(), 1);
+    assert_eq!(world.counts("each-side", EVERY, EVERY * 9), [1; 8]);
+}
+
 #[test]
 fn missed_runs_are_caught_up_if_the_app_requests_it() {
     let wall = UnixMillis(BEGINNING + 89 * EVERY + EVERY / 2);
@@ -339,6 +380,7 @@ fn an_interrupted_run_blocks_no_other() {
         ended: None,
         interrupted: false,
         failure: None,
+        failed: 0,
     };
     let name: LocalName = "each-side".parse().unwrap();
     let report = TimerRuns {

@@ -157,6 +157,7 @@ pub(crate) async fn start(
         publisher: publisher.clone(),
         about: about.clone(),
         backlogs: Default::default(),
+        failing_handlers: Default::default(),
         labels_for_older_author: Default::default(),
         listening: watch::channel(Vec::new()).0,
         reachable: watch::channel(Vec::new()).0,

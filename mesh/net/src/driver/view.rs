@@ -15,7 +15,7 @@ use wattle_mesh_core::node::{MeshNode, RemoteMember};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
-use wattle_mesh_core::{backlog, names};
+use wattle_mesh_core::{backlog, names, outcomes};
 
 use super::Driver;
 use super::dialling::parse;
@@ -219,6 +219,7 @@ impl Driver {
             runs,
             load: said.and_then(|said| said.load.as_deref().cloned()).unwrap_or_default(),
             backlog: BTreeMap::new(),
+            failing_handlers: BTreeMap::new(),
             last_contact: machine.last_contact(id),
             audit: said.and_then(|said| said.audit.as_deref().cloned()),
         }
@@ -242,6 +243,7 @@ impl Driver {
             let is_awaited =
                 node.status == NodeStatus::Alive && node.cell == *self.cell_directory.own();
             node.name = names::take(labels).or(last_name.filter(|_| !is_awaited));
+            node.failing_handlers = outcomes::take(labels);
             node.backlog = backlog::take(labels);
             node.has_metered_link = metered::take(labels);
             listing::remove_details(labels);

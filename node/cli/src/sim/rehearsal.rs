@@ -152,6 +152,7 @@ impl Rehearsal<'_> {
         policy.deadline_millis = policy.deadline_millis.min(MAX_DEADLINE_MILLIS);
         // A rehearsal ends long before the night.
         policy.window = None;
+        *policy = policy.clone().without_pilot_run();
         next
     }
 

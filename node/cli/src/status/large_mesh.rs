@@ -101,7 +101,8 @@ fn node(cell: &str, number: u8, sees: &Arc<ReachReport>) -> NodeView {
         about: About { labels, version: "0.3.0".into(), http: Some("0.0.0.0:8080".into()) },
         runs: Runs { components, artifacts: vec![Digest::of(b"")], ..Runs::default() },
         load: Default::default(),
-        backlog: [(id(role).app, Backlog { waiting: 1, parked: 0, lost: None })].into(),
+        backlog: [(id(role).app, Backlog { waiting: 1, parked: 0, ..Backlog::default() })].into(),
+        failing_handlers: Default::default(),
         last_contact: is_lost.then_some(UnixMillis(LAST_CONTACT)),
         audit: None,
     }

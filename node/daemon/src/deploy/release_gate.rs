@@ -50,7 +50,7 @@ impl Deployer {
         request: &ApplyRequest,
     ) -> Result<(), ReleaseError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
-        if app.needs_release_0_4() || policy.window.is_some() {
+        if app.needs_release_0_4() || policy.needs_release_0_4() {
             return self
                 .check_members_read(RELEASE_0_4, "this manifest has settings that need")
                 .await;

@@ -18,6 +18,7 @@ use wattle_node_stores::replicas;
 use super::Node;
 use crate::calls::messenger;
 use crate::closing::DrainReporter;
+use crate::outcomes::OutcomeSampler;
 use crate::prefetch::{self, Prefetcher};
 use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
 use crate::scheduler::{self, Scheduler};
@@ -67,7 +68,10 @@ impl Node {
         tasks.spawn(follow_migrations(self.providers.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(self.data.clone().follow_restores(mesh.clone(), start_checks, stop.clone()));
         tasks.spawn(self.data.clone().roll_back_imports(stop.clone()));
+        let outcomes = Arc::new(OutcomeSampler::new(self.state.clone(), self.running.clone()));
+        tasks.spawn(outcomes.clone().run(self.updates.clone(), mesh.clone(), stop.clone()));
         let driver = UpdateDriver {
+            outcomes: outcomes.clone(),
             state: self.state.clone(),
             refresher: self.refresher.clone(),
             updates: self.updates.clone(),
@@ -131,6 +135,7 @@ impl Node {
             state: self.state.clone(),
             refresher: self.refresher.clone(),
             running: self.running.clone(),
+            outcomes,
             executor: self.executor.clone(),
             tracer: self.tracer.clone(),
         };

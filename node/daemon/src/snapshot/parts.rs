@@ -268,6 +268,7 @@ mod tests {
         let failure = StartFailure { declaration, why: "out of memory".into() };
         let node = NodeView {
             backlog: Default::default(),
+            failing_handlers: Default::default(),
             last_contact: None,
             id: NodeId::from_bytes([1; 32]),
             name: None,

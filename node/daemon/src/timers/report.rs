@@ -69,6 +69,9 @@ pub(super) fn log(output: &Output) {
             %timer, %node, there = row(there),
             "a timer ran on another node while it was held back here"
         ),
+        Output::Relieved { timer, node } => {
+            tracing::info!(%timer, %node, "a timer that failed here succeeds on another node");
+        }
         Output::Unknown { timer, why } => {
             tracing::warn!(%timer, why, "this node can't run a timer; update the node");
         }
@@ -102,6 +105,7 @@ mod tests {
             ended: None,
             interrupted: false,
             failure: None,
+            failed: 0,
         };
         assert_eq!(row(&run), "once, for 1970-01-01T00:00:01Z");
         let run = TimerRun { planned: UnixMillis(3_000), count: 3, ..run };

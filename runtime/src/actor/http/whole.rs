@@ -29,6 +29,7 @@ impl Actor {
         most: usize,
     ) -> Result<Response<Bytes>, CallError> {
         let trace = context.trace;
+        let counter = self.shared.outcomes.of_request(&request);
         let Begun { mut guest, head, .. } = self.begin(context, request)?;
         let mut buffer = ResponseBuffer { head: Some(head), response: None, most };
         let answer = poll_fn(|context| {
@@ -57,6 +58,7 @@ impl Actor {
             Poll::Pending
         });
         let answered = answer.await;
+        counter.inspect(|counter| counter.add_response(answered.as_ref().map(Response::status)));
         let response = answered.map_err(|error| self.shared.failed(trace, "http", error))?;
         self.shared.calls.answered(response.status());
         Ok(response)

@@ -107,6 +107,7 @@ impl Node {
             },
             health: |_: &ComponentId| self.health.clone(),
             labels: &|_| Some(&labels),
+            work: None,
             has_files: &|_| true,
             lacks_provider_file: &|_| false,
             is_arriving: &|_| self.is_arriving,

@@ -2,6 +2,7 @@
 
 mod chain;
 mod hardened;
+mod outcomes;
 mod restores;
 mod values;
 mod windows;

@@ -186,6 +186,11 @@ fn window_notes(all: &SitesUpdateInfo, version: &str, command: &str) -> Vec<Stri
         notes.push(format!(
             "{version} does not run there yet; to switch without waiting: {command} --now"
         ));
+    } else if behind > 0 {
+        let sites = all.sites.len();
+        notes.push(format!(
+            "{behind} of {sites} sites take {version} by themselves, once the pilots have run it long enough"
+        ));
     }
     notes
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
-use wattle_contracts::record::{AppVersion, PilotVerdicts};
+use wattle_contracts::record::{AppVersion, Handler, PilotVerdicts};
 use wattle_mesh_core::offline::OfflineSites;
+use wattle_mesh_core::outcomes::{Outcomes, Tally};
 use wattle_mesh_core::restores::Restores;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::sites::SiteSupply;
@@ -79,6 +80,8 @@ pub(super) struct ChainNode {
     pub(super) clock_lag: u64,
     /// Every version that it has tried to start.
     pub(super) tried: BTreeSet<u64>,
+    /// The outcomes of its calls since it started.
+    outcomes: Outcomes,
     /// The nodes that it saw at its last step; empty after any other news.
     seen: Vec<usize>,
 }
@@ -102,6 +105,8 @@ pub(super) struct Chain {
     pub(super) isolated: Option<usize>,
     /// The versions that a node has reported as failed, with its cell.
     pub(super) failures: BTreeSet<(&'static str, u64)>,
+    /// The nodes that count as running an older release.
+    pub(super) older: Vec<usize>,
 }
 
 impl Chain {
@@ -125,6 +130,7 @@ impl Chain {
             cut: BTreeSet::new(),
             isolated: None,
             failures: BTreeSet::new(),
+            older: Vec::new(),
         };
         (0..CELLS.len()).for_each(|number| chain.start(number));
         chain
@@ -167,6 +173,7 @@ impl Chain {
     pub(super) fn stop(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         (node.rollouts, node.serving, node.starting, node.failing) = (None, None, None, None);
+        node.outcomes = Outcomes::default();
     }
 
     pub(super) fn start(&mut self, number: usize) {
@@ -193,6 +200,37 @@ impl Chain {
                     self.replicate(from, to);
                 }
             }
+        }
+    }
+
+    /// Lets `seconds` pass in which no calls are made. Most of a quiet time is skipped.
+    pub(super) fn idle(&mut self, seconds: u64) {
+        let until = self.now + seconds * 1000;
+        let mut quiet = 0;
+        while self.now < until {
+            let writes = self.writes;
+            self.run(1);
+            quiet = if writes == self.writes { quiet + 1 } else { 0 };
+            let running = self.nodes.iter().filter_map(|it| Some((it, it.rollouts.as_ref()?)));
+            let wakes = running.map(|(node, rollouts)| match node.starting {
+                Some(_) => 0,
+                None => {
+                    node.started + rollouts.next_deadline().elapsed().as_secs().min(1 << 40) * 1000
+                }
+            });
+            if quiet >= 3 {
+                self.now = self.now.max(wakes.fold(until, u64::min).saturating_sub(1000));
+            }
+        }
+    }
+
+    /// Adds calls that a node has just ended.
+    pub(super) fn count(&mut self, number: usize, handler: &Handler, calls: Tally) {
+        let (node, app) = (&mut self.nodes[number], "chain".parse().unwrap());
+        let local = Time::since_start(Duration::from_millis(self.now - node.started));
+        node.outcomes.add(local, &app, handler, calls);
+        if node.rollouts.as_ref().is_some_and(|rollouts| rollouts.needs_outcomes(&app)) {
+            node.seen.clear();
         }
     }
 
@@ -388,7 +426,13 @@ impl Chain {
             _ if node.lacks_files => Health::Unfetched("no node holds it".into()),
             _ => Health::Failing("no room".into()),
         };
+        let older: Vec<_> = self.older.iter().map(|number| labels[*number].clone()).collect();
         let mesh = Surroundings {
+            work: Some(Workload {
+                outcomes: &node.outcomes,
+                is_settled: &|_| is_settled,
+                older_nodes: &older,
+            }),
             placed: |_: &ComponentId, spec: &ComponentSpec| {
                 seen.iter()
                     .filter(|other| spec.on.matches(&labels[**other]))

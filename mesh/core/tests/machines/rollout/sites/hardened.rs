@@ -41,8 +41,12 @@ fn lie(mesh: &mut Chain) {
 
     let failure = (!is_done).then(|| UpdateFailure::new(mesh.wall(), id(LIAR), "a lie"));
     let verdict = UpdateVerdict { is_done, failure, ..UpdateVerdict::new(trial.clone()) };
-    let report =
-        PilotVerdict { trial, is_proven: is_done, failure: (!is_done).then(|| "a lie".into()) };
+    let report = PilotVerdict {
+        trial,
+        is_proven: is_done,
+        failure: (!is_done).then(|| "a lie".into()),
+        ..Default::default()
+    };
     let verdicts = UpdateVerdicts { apps: [(app.name.clone(), verdict)].into() };
     mesh.forge(LIAR, &verdicts, &PilotVerdicts { apps: [(app.name, report)].into() });
 }

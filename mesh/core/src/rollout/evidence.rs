@@ -1,0 +1,86 @@
+//! The calls of one handler since this node last switched versions, and what they show.
+
+use std::time::Duration;
+
+use crate::outcomes::Tally;
+use crate::time::Time;
+
+/// Number of failures, beyond those that the previous version's record explains, that show a regression.
+const MIN_FAILURES: u64 = 3;
+
+/// Number of failures of the previous version that show that it fails too.
+const MIN_SHARED_FAILURES: u64 = 2;
+
+/// The percentage of calls that may fail, unless the app sets a limit.
+pub(super) const DEFAULT_TOLERANCE: u8 = 25;
+
+/// Time for which the failures must last, so that a busy handler is not judged by one bad moment.
+pub(super) const MIN_FAILING_TIME: Duration = Duration::from_secs(2);
+
+/// The calls of one handler in one version.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) tally: Tally,
+    /// The latest sample with any calls.
+    latest: Tally,
+    /// The number of successes since the last failure.
+    unbroken: u64,
+    /// The times of the first and the last failure.
+    pub(super) failed: Option<(Time, Time)>,
+}
+
+impl Evidence {
+    pub(super) fn add(&mut self, now: Time, sample: Tally) {
+        if sample.calls() == 0 {
+            return;
+        }
+
+        self.tally += sample;
+        self.latest = sample;
+        if sample.failures == 0 {
+            self.unbroken = self.unbroken.saturating_add(sample.successes);
+        } else {
+            self.unbroken = 0;
+            self.failed = Some((self.failed.map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    /// Whether it still fails more than `tolerance` percent of its calls, however few they are.
+    fn is_suspect(&self, tolerance: u8) -> bool {
+        exceeds(self.tally, tolerance) && exceeds(self.latest, tolerance)
+    }
+
+    /// Whether it fails too often for a handler that had the record `before`. Twice the failures that this record would
+    /// give are taken for chance.
+    pub(super) fn is_worse_than(&self, before: Tally, tolerance: u8) -> bool {
+        let expected = self.tally.calls().saturating_mul(before.failures);
+        let by_chance = expected.saturating_mul(2).div_ceil(before.calls().max(1));
+        self.is_suspect(tolerance) && self.tally.failures >= by_chance.saturating_add(MIN_FAILURES)
+    }
+
+    /// Whether it [is worse](Self::is_worse_than), or is failing and has had too few calls to tell.
+    pub(super) fn may_be_worse_than(&self, before: Tally, tolerance: u8) -> bool {
+        (self.is_suspect(tolerance) && self.tally.failures < MIN_FAILURES)
+            || self.is_worse_than(before, tolerance)
+    }
+
+    /// Whether the previous version, whose calls these are, fails too.
+    pub(super) fn fails_too(&self, tolerance: u8) -> bool {
+        self.is_suspect(tolerance) && self.tally.failures >= MIN_SHARED_FAILURES
+    }
+
+    /// Whether it has had `needed` successes, in a row or with few failures.
+    pub(super) fn has_succeeded(&self, needed: u64, tolerance: u8) -> bool {
+        self.unbroken >= needed
+            || (self.tally.successes >= needed && !exceeds(self.tally, tolerance))
+    }
+
+    /// Whether its last call has succeeded.
+    pub(super) fn has_just_succeeded(&self) -> bool {
+        self.unbroken > 0
+    }
+}
+
+fn exceeds(tally: Tally, percent: u8) -> bool {
+    tally.failures.saturating_mul(100) > tally.calls().saturating_mul(percent.into())
+}

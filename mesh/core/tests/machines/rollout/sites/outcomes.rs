@@ -1,0 +1,266 @@
+//! Updates that are judged by the sales of a shop. Version 2 is the update. `cargo xtask updates` runs more seeds.
+
+use std::ops::{Range, RangeInclusive};
+
+use wattle_contracts::record::{Handler, HttpRoute};
+use wattle_mesh_core::outcomes::Tally;
+
+use super::*;
+
+const HOUR: u64 = 3600;
+
+fn seeds() -> RangeInclusive<u64> {
+    let Ok(chosen) = std::env::var("WATTLE_MODEL_SEEDS") else { return 1..=6 };
+    let (first, last) = chosen.split_once('-').unwrap_or((&chosen, &chosen));
+    first.parse().unwrap()..=last.parse().unwrap()
+}
+
+fn shop(version: u64) -> App {
+    let mut app = chain(version, 1);
+    app.http.push(HttpRoute::from_pattern("till".parse().unwrap(), "/..."));
+    app
+}
+
+fn sale() -> Handler {
+    Handler::Route { address: "/".into(), is_write: true }
+}
+
+/// The sales of the shop `north`.
+struct Trade {
+    mesh: Chain,
+    /// The seconds between two samples, and the calls in each.
+    rate: (u64, u64),
+    /// The nodes that get them.
+    tills: RangeInclusive<usize>,
+    /// The share of the calls that version 2 fails by itself.
+    fault: f64,
+    /// The times at which all calls fail, in seconds since the mesh began.
+    outages: Vec<Range<u64>>,
+    /// The calls that version 2 has failed by itself.
+    lost: u64,
+}
+
+const EACH_MINUTE: (u64, u64) = (60, 1);
+const HUNDRED_A_SECOND: (u64, u64) = (1, 100);
+
+impl Trade {
+    fn new(seed: u64, first: LabelSelector, rate: (u64, u64), fault: f64) -> Self {
+        let mut mesh = Chain::new(seed, first);
+        mesh.policy.deadline_millis = UpdatePolicy::default().deadline_millis;
+        mesh.deploy(shop(1), ALL, 10);
+        Self { mesh, rate, tills: 1..=2, fault, outages: Vec::new(), lost: 0 }
+    }
+
+    fn now(&self) -> u64 {
+        (self.mesh.wall().0 - BEGINNING) / 1000
+    }
+
+    fn sell(&mut self, seconds: u64) {
+        let (pause, calls) = self.rate;
+        for _ in 0..seconds.div_ceil(pause) {
+            let till = self.mesh.rng.random_range(self.tills.clone());
+            let is_out = self.outages.iter().any(|outage| outage.contains(&self.now()));
+            let fault = if self.mesh.nodes[till].serving == Some(2) { self.fault } else { 0.0 };
+            let mut sample = Tally::default();
+            for _ in 0..calls {
+                let is_lost = !is_out && self.mesh.rng.random_bool(fault);
+                self.lost += u64::from(is_lost);
+                sample += Tally::of(!is_out && !is_lost);
+            }
+
+            if self.mesh.nodes[till].serving.is_some() {
+                self.mesh.count(till, &sale(), sample);
+            }
+            self.mesh.idle(pause);
+        }
+    }
+
+    /// Sells until `is_reached`, which must take less than `seconds`.
+    #[track_caller]
+    fn sell_until(&mut self, seconds: u64, is_reached: impl Fn(&Self) -> bool) {
+        let end = self.now() + seconds;
+        while !is_reached(self) {
+            assert!(self.now() < end, "{:?}, {:?}", self.mesh.state("north"), self.mesh.versions());
+            self.sell(1);
+        }
+    }
+
+    fn north(&self) -> [u64; 2] {
+        [self.mesh.versions()[1], self.mesh.versions()[2]]
+    }
+
+    fn is_rolled_back_for_good(&self) -> bool {
+        let is_final = |why: &str| why.contains("in the second trial");
+        self.north() == [1, 1] && self.mesh.state("north").reason().is_some_and(is_final)
+    }
+}
+
+#[test]
+fn every_bad_update_is_rolled_back_at_any_rate() {
+    for (seed, rate) in seeds().flat_map(|seed| [(seed, EACH_MINUTE), (seed, HUNDRED_A_SECOND)]) {
+        println!("seed {seed}, {rate:?}");
+        let mut trade = Trade::new(seed, LabelSelector::new(), rate, 1.0);
+        let before = trade.mesh.rng.random_range(0..20) * rate.0;
+        trade.sell(before);
+        trade.mesh.deploy(shop(2), ALL, 0);
+
+        // It may be night, with the tills switched off. An outage may hide the fault for a while.
+        if trade.mesh.rng.random_bool(0.5) {
+            trade.mesh.idle(10 * HOUR);
+            [1, 2].into_iter().for_each(|till| trade.mesh.start(till));
+            trade.mesh.run(10);
+        }
+        if trade.mesh.rng.random_bool(0.3) {
+            let length = trade.mesh.rng.random_range(1..20) * rate.0;
+            trade.outages.push(trade.now()..trade.now() + length);
+        }
+
+        trade.sell_until(3 * HOUR, Trade::is_rolled_back_for_good);
+        let lost = trade.lost;
+        trade.sell(30 * rate.0);
+        assert!(trade.is_rolled_back_for_good() && trade.lost == lost);
+        assert_eq!(trade.mesh.versions()[3..], [2; 4], "the shops without sales keep it");
+    }
+}
+
+#[test]
+fn no_good_update_stays_rolled_back_after_an_outage_at_any_rate() {
+    for (seed, rate) in seeds().flat_map(|seed| [(seed, EACH_MINUTE), (seed, HUNDRED_A_SECOND)]) {
+        println!("seed {seed}, {rate:?}");
+        let mut trade = Trade::new(seed, cell("north"), rate, 0.0);
+        // The outage begins around the update, and may end at any moment of a rollback.
+        let start = trade.now() + trade.mesh.rng.random_range(5..15) * rate.0;
+        let longest = if seed % 2 == 0 { 12 } else { 200 };
+        let end = start + trade.mesh.rng.random_range(3..longest) * rate.0;
+        trade.outages.push(start..end);
+        trade.sell(10 * rate.0);
+        trade.mesh.deploy(shop(2), ALL, 0);
+
+        trade.sell(end.saturating_sub(trade.now()) + 5 * rate.0);
+        trade.sell_until(HOUR, |trade| trade.mesh.versions()[1..] == [2; 6]);
+        trade.sell(60 * rate.0);
+        assert_eq!((trade.north(), trade.mesh.state("north")), ([2, 2], SiteUpdate::Done));
+    }
+}
+
+#[test]
+fn a_version_that_fails_half_of_its_calls_is_rolled_back() {
+    let mut trade = Trade::new(1, LabelSelector::new(), (1, 10), 0.5);
+    trade.sell(10);
+    trade.mesh.deploy(shop(2), ALL, 0);
+    trade.sell_until(HOUR, Trade::is_rolled_back_for_good);
+}
+
+#[test]
+fn a_pilot_with_regular_calls_waits_for_them_and_no_other_site_gets_a_bad_version() {
+    for (rate, tills) in
+        [((1, 2), 1..=2), ((10, 1), 1..=2), (EACH_MINUTE, 1..=1), (EACH_MINUTE, 2..=2)]
+    {
+        let mut trade = Trade { tills, ..Trade::new(1, cell("north"), rate, 1.0) };
+        trade.sell(30 * rate.0);
+        trade.mesh.deploy(shop(2), ALL, 0);
+        trade.sell_until(HOUR, Trade::is_rolled_back_for_good);
+        assert!(trade.mesh.nodes[3..].iter().all(|node| !node.tried.contains(&2)), "{rate:?}");
+        assert_eq!(trade.mesh.state("south"), SiteUpdate::Withheld);
+    }
+}
+
+#[test]
+fn a_handler_is_not_judged_after_its_successes_or_after_some_days_even_across_a_restart() {
+    for has_sold in [true, false] {
+        let mut trade = Trade::new(1, LabelSelector::new(), (1, 5), 0.0);
+        trade.mesh.deploy(shop(2), ALL, 10);
+        if has_sold {
+            trade.sell(30);
+        } else {
+            trade.mesh.idle(PROBATION_TIME.as_secs() + HOUR);
+        }
+
+        [1, 2].into_iter().for_each(|till| trade.mesh.start(till));
+        trade.fault = 1.0;
+        trade.sell(60);
+        assert!(trade.lost > 0 && trade.mesh.failures.is_empty(), "{:?}", trade.mesh.failures);
+    }
+}
+
+#[test]
+fn a_till_that_missed_the_return_does_not_roll_its_shop_back_again() {
+    let mut trade = Trade::new(1, LabelSelector::new(), (1, 5), 0.0);
+    trade.mesh.deploy(shop(2), ALL, 10);
+    trade.outages.push(trade.now()..trade.now() + 60);
+    while trade.north() != [1, 1] {
+        trade.mesh.count(1, &sale(), Tally::of(false));
+        trade.mesh.run(1);
+    }
+
+    trade.mesh.stop(2);
+    trade.sell_until(60, |trade| trade.north()[0] == 2);
+    trade.mesh.deploy(shop(3), ALL, 10);
+    trade.mesh.nodes[2].refuses.insert(3);
+    trade.mesh.start(2);
+    trade.mesh.run(60);
+    assert_eq!(trade.north(), [2, 2], "the rollback of version 3 goes to the one that ran");
+}
+
+#[test]
+fn a_pilots_till_that_dies_during_a_provisional_rollback_does_not_hold_up_the_others() {
+    let mut trade = Trade { tills: 1..=1, ..Trade::new(1, cell("north"), (1, 5), 0.0) };
+    trade.mesh.cut.insert("south");
+    trade.mesh.deploy(shop(2), ALL, 30);
+    trade.outages.push(trade.now()..trade.now() + 100);
+    trade.sell_until(60, |trade| trade.north() == [1, 1]);
+    trade.mesh.run(5);
+    assert_eq!(trade.mesh.state("south"), SiteUpdate::Withheld);
+
+    trade.mesh.stop(2);
+    trade.mesh.cut.clear();
+    trade.sell_until(HOUR, |trade| trade.mesh.versions()[3..] == [2; 4]);
+}
+
+#[test]
+fn a_site_that_returns_during_the_second_trial_at_the_pilot_does_not_take_the_version() {
+    let mut trade = Trade::new(1, cell("north"), EACH_MINUTE, 1.0);
+    trade.mesh.cut.insert("south");
+    trade.mesh.deploy(shop(2), ALL, 30);
+    trade.sell_until(HOUR, |trade| trade.north() == [1, 1]);
+    trade.sell_until(HOUR, |trade| trade.north() == [2, 2]);
+    trade.mesh.cut.clear();
+    trade.sell_until(HOUR, Trade::is_rolled_back_for_good);
+    assert!(trade.mesh.nodes[3..5].iter().all(|node| !node.tried.contains(&2)));
+}
+
+#[test]
+fn a_shop_with_a_till_of_an_older_release_makes_no_provisional_rollback() {
+    for (older, is_judged) in [(2, false), (3, true)] {
+        let mut trade = Trade::new(1, LabelSelector::new(), (1, 1), 1.0);
+        trade.mesh.older.push(older);
+        trade.mesh.deploy(shop(2), ALL, 10);
+        trade.sell(30);
+        assert_eq!(trade.north() == [1, 1], is_judged);
+    }
+}
+
+#[test]
+fn the_other_sites_wait_for_the_time_and_the_successes_of_a_pilot() {
+    let mut trade = Trade::new(1, cell("north"), (1, 1), 0.0);
+    trade.mesh.policy.pilot_time_millis = Some(HOUR * 1000);
+    trade.mesh.policy.pilot_successes = 50;
+    let waits =
+        |trade: &Trade| trade.mesh.versions()[3..].iter().all(|one| *one == trade.north()[0] - 1);
+
+    trade.mesh.deploy(shop(2), ALL, 10);
+    trade.sell(100);
+    trade.mesh.idle(HOUR / 2);
+    [1, 2].into_iter().for_each(|till| trade.mesh.start(till));
+    trade.mesh.idle(HOUR / 2 - 200);
+    assert!(waits(&trade), "{:?}", trade.mesh.versions());
+    trade.mesh.idle(200);
+    assert_eq!(trade.mesh.versions()[1..], [2; 6]);
+
+    trade.mesh.deploy(shop(3), ALL, 10);
+    trade.mesh.idle(2 * HOUR);
+    trade.sell(45);
+    assert!(waits(&trade), "{:?}", trade.mesh.versions());
+    trade.sell(25);
+    assert_eq!(trade.mesh.versions()[1..], [3; 6]);
+}
