@@ -3,6 +3,7 @@
 
 mod adapter;
 mod addressed;
+mod alerts;
 mod ancestry;
 mod app;
 mod app_version;
@@ -61,6 +62,7 @@ mod value_revisions;
 mod window;
 
 pub use adapter::AdapterSpec;
+pub use alerts::{AlertDestination, AlertFormat, AlertSilence};
 pub use ancestry::Ancestry;
 pub use app::{
     App, ComponentSpec, ImportSpec, LimitSpec, LinkSpec, ProviderKind, ProviderSpec,

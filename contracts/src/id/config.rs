@@ -21,6 +21,11 @@ impl ConfigName {
     /// The name of the value that holds the routes of a Spin component, in Spin's syntax and separated by spaces.
     pub const SPIN_ROUTES: &str = "spin.routes";
 
+    /// A name for one of Wattle's own secrets. It has a `=`, so no text parses to it, and no record has it.
+    pub(crate) fn reserved(name: impl fmt::Display) -> Self {
+        Self(format!("={name}").into())
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -45,7 +45,7 @@ mod leaves;
 pub mod listing;
 pub mod metered;
 mod plan_inputs;
-mod rank;
+pub(crate) mod rank;
 mod remote_cell;
 pub mod role;
 #[cfg(test)]

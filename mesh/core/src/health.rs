@@ -18,6 +18,7 @@ use wattle_contracts::record::{App, Hlc, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::deployment::{Deployment, SiteRef};
+use crate::problems::ProblemKind;
 use crate::roster::SiteTitles;
 use crate::statement::Backlog;
 pub use summary::list;
@@ -74,12 +75,64 @@ pub struct HealthFinding {
     pub text: String,
     /// The error of a component or backend, which only the app's deployers may read.
     pub error: Option<String>,
+    /// The kind of [problem](crate::problems) that it is; `None` for a remark.
+    pub kind: Option<ProblemKind>,
+    /// The place of its cause, by which the findings of several apps and sites become one problem.
+    pub cause: Cause,
+}
+
+/// The cause of a finding. By default, that lies in the app at the site that has the finding.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cause {
+    /// The component or provider that is at fault, which may belong to another app. If it has no `per` and no `node`
+    /// is named, the cause is at no site.
+    pub part: Option<ComponentId>,
+    /// The node that reports the fault.
+    pub node: Option<NodeId>,
+    /// The nodes whose absence explains it.
+    pub absent: Vec<NodeId>,
+    /// Whether all sites have the finding for one reason.
+    pub is_shared: bool,
 }
 
 impl HealthFinding {
     /// A finding without an error.
-    pub fn new(level: FindingLevel, text: impl Into<String>) -> Self {
-        Self { level, text: text.into(), error: None }
+    pub fn new(level: FindingLevel, kind: ProblemKind, text: impl Into<String>) -> Self {
+        Self { level, kind: Some(kind), ..Self::remark(text) }
+    }
+
+    /// A finding about which nothing needs to be done.
+    pub fn remark(text: impl Into<String>) -> Self {
+        let (level, cause) = (FindingLevel::Info, Cause::default());
+        Self { level, text: text.into(), error: None, kind: None, cause }
+    }
+
+    /// Names the component or provider that is at fault.
+    #[must_use]
+    pub fn of_part(mut self, part: &ComponentId) -> Self {
+        self.cause.part = Some(part.clone());
+        self
+    }
+
+    /// Names the node that reports the fault.
+    #[must_use]
+    pub fn on_node(mut self, node: NodeId) -> Self {
+        self.cause.node = Some(node);
+        self
+    }
+
+    /// Blames the absence of `nodes`.
+    #[must_use]
+    pub fn for_lack_of(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        self.cause.absent.extend(nodes);
+        self
+    }
+
+    /// States that all sites have it for one reason.
+    #[must_use]
+    pub fn shared(mut self) -> Self {
+        self.cause.is_shared = true;
+        self
     }
 
     /// Adds the error that caused it.

@@ -9,6 +9,7 @@
 //! Called by the driver of the network (`wattle_mesh_net`), by the node's scheduler and by the simulator.
 
 pub mod admission;
+pub mod alerts;
 pub mod app_versions;
 pub mod audit;
 pub mod authorization;
@@ -46,6 +47,7 @@ pub mod outbox;
 pub mod outcomes;
 pub mod pacer;
 pub mod placement;
+pub mod problems;
 pub mod publishers;
 pub mod rate_limiter;
 pub mod reconciler;

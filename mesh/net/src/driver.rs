@@ -38,6 +38,7 @@ use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::membership::clones;
 use wattle_mesh_core::node::{MeshNode, SplitCell};
 use wattle_mesh_core::outcomes::{self, FailingHandlers};
+use wattle_mesh_core::problems::Conditions;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
@@ -84,6 +85,8 @@ pub(super) enum Command {
     Backlog(Backlogs),
     /// Publish the handlers that fail on this node.
     Failing(FailingHandlers),
+    /// Publish the conditions of this node.
+    Conditions(Conditions),
     /// Announce this protocol version.
     Reads(u16),
     /// Accept and make no more connections, and return the links of all open ones.
@@ -122,6 +125,7 @@ pub(super) struct Driver {
     /// The parts of this node's description that the driver adds to its labels.
     backlogs: Backlogs,
     failing_handlers: FailingHandlers,
+    conditions: Conditions,
     labels_for_older_author: Labels,
     listening: watch::Sender<Vec<Multiaddr>>,
     /// The addresses advertised to other nodes.
@@ -203,6 +207,10 @@ impl Driver {
                     }
                     Some(Command::Failing(handlers)) => {
                         self.failing_handlers = handlers;
+                        self.publish_about();
+                    }
+                    Some(Command::Conditions(conditions)) => {
+                        self.conditions = conditions;
                         self.publish_about();
                     }
                     Some(Command::Reads(version)) => {
@@ -342,6 +350,7 @@ impl Driver {
         }
         backlog::announce(&mut statement.about.labels, &self.backlogs);
         outcomes::announce(&mut statement.about.labels, &self.failing_handlers);
+        self.conditions.announce(&mut statement.about.labels);
         clones::announce(&mut statement.about.labels, self.duplicates.near());
         statement.about.labels.extend(self.descriptions_file.told.clone());
         statement.about.labels.extend(self.labels_for_older_author.clone());

@@ -24,6 +24,7 @@ use wattle_mesh_core::drain::{Drain, DrainStep};
 use wattle_mesh_core::node::SplitCell;
 use wattle_mesh_core::outcomes::FailingHandlers;
 use wattle_mesh_core::pacer::Pacing;
+use wattle_mesh_core::problems::Conditions;
 use wattle_mesh_core::records::RecordRefusal;
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
@@ -308,6 +309,12 @@ impl Mesh {
     #[doc(hidden)]
     pub fn send_record_message(&self, peer: NodeId, message: RecordMessage) {
         self.inner.peers.tell(peer, Control::Records(message));
+    }
+
+    /// Publishes the conditions that this node has noticed about itself.
+    pub async fn say_conditions(&self, conditions: Conditions) {
+        // This only fails if the node has stopped.
+        let _ = self.inner.commands.send(Command::Conditions(conditions)).await;
     }
 
     /// Announces that this node reads the protocol `version`.

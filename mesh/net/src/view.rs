@@ -15,6 +15,7 @@ use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
 use wattle_mesh_core::outcomes::FailingHandlers;
+use wattle_mesh_core::problems::Conditions;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::ClosedSites;
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
@@ -239,6 +240,8 @@ pub struct NodeView {
     pub backlog: BTreeMap<AppName, Backlog>,
     /// The handlers whose calls fail on it.
     pub failing_handlers: FailingHandlers,
+    /// The conditions that it has noticed about itself.
+    pub conditions: Conditions,
     /// The time of the last contact, by this node's clock; `None` while it is alive, or if that is unknown.
     pub last_contact: Option<UnixMillis>,
     /// The reported head of its audit log.

@@ -10,6 +10,9 @@ use crate::deployment::{
     DataLocation, Deployment, ObservedNode, PartInstance, PartSpec, ReplicaTrouble,
 };
 use crate::membership::NodeStatus;
+use crate::problems::ProblemKind::{
+    AppFailing, DamagedData, MissingValue, NoMachine, StoreWithoutHome, StuckStarting,
+};
 
 /// The reason why `instance` can't be called; `None` if it can.
 pub(super) fn obstacle(
@@ -31,20 +34,22 @@ pub(super) fn obstacle(
                     || format!("{}, which can't be reached", home.short()),
                     |node| absent(&[node]),
                 );
-                Some(HealthFinding::new(Failure, format!("the data of {id} is on {place}")))
+                let text = format!("the data of {id} is on {place}");
+                Some(HealthFinding::new(Failure, AppFailing, text).of_part(id).for_lack_of([*home]))
             }
         },
         (_, Some(DataLocation::Replicated)) => {
             super::replicas::obstacle(id, deployment.part(id)?, instance)
         }
-        (_, Some(DataLocation::Unusable(why))) => Some(HealthFinding::new(Failure, why)),
+        (_, Some(DataLocation::Unusable(why))) => Some(unusable(id, why)),
         (PartSpec::Component(_), _) if instance.serving.iter().any(|node| node.is_alive()) => None,
         _ if instance.eligible.is_empty() => Some(no_machine(id, spec)),
         _ if alive == 0 => {
             let text = format!("{id} can only run on {}", absent(&instance.eligible));
-            Some(HealthFinding::new(Failure, text))
+            let nodes = instance.eligible.iter().map(|node| node.id);
+            Some(HealthFinding::new(Failure, AppFailing, text).of_part(id).for_lack_of(nodes))
         }
-        (_, Some(DataLocation::Undecided(Some(why)))) => Some(HealthFinding::new(Starting, why)),
+        (_, Some(DataLocation::Undecided(Some(why)))) => Some(starting(id, why)),
         (PartSpec::Provider(_), None) => {
             let (node, error) = failing.next()?;
             (failing.count() + 1 >= alive).then(|| fails_on(id, node, error))
@@ -52,7 +57,7 @@ pub(super) fn obstacle(
         _ => match failing.next() {
             Some((node, error)) => Some(fails_on(id, node, error)),
             None if matches!(spec, PartSpec::Component(spec) if spec.may_sleep()) => None,
-            None => Some(HealthFinding::new(Starting, format!("{id} is starting"))),
+            None => Some(starting(id, format!("{id} is starting"))),
         },
     }
 }
@@ -78,7 +83,17 @@ pub(super) fn cut_off<'a>(
     };
     let is_cut_off = node.is_offline && targets.iter().all(|target| is_near(target) == Some(true));
     let target = targets.first().filter(|_| is_cut_off)?;
-    Some(HealthFinding::new(Warning, format!("{caller} can't call {target} across the air gap")))
+    let text = format!("{caller} can't call {target} across the air gap");
+    Some(HealthFinding::new(Warning, AppFailing, text))
+}
+
+/// The finding about a store that the records make unusable.
+pub(super) fn unusable(id: &ComponentId, why: &str) -> HealthFinding {
+    HealthFinding::new(Failure, StoreWithoutHome, why).of_part(id)
+}
+
+fn starting(id: &ComponentId, text: impl Into<String>) -> HealthFinding {
+    HealthFinding::new(Starting, StuckStarting, text).of_part(id)
 }
 
 /// The finding about a part that no machine has the labels for.
@@ -86,20 +101,20 @@ pub(super) fn no_machine(id: &ComponentId, spec: PartSpec<'_>) -> HealthFinding 
     let on = Some(spec.on()).filter(|on| !on.is_empty()).map(ToString::to_string);
     let per = spec.per().map(|label| format!("a label `{label}`"));
     let needs: Vec<String> = on.into_iter().chain(per).collect();
-    HealthFinding::new(Waiting, format!("{id} waits for a machine with {}", needs.join(" and ")))
+    let text = format!("{id} waits for a machine with {}", needs.join(" and "));
+    HealthFinding::new(Waiting, NoMachine, text).of_part(id)
 }
 
 /// The finding about a failure that `node` reports.
 pub(super) fn fails_on(id: &ComponentId, node: &ObservedNode<'_>, error: &str) -> HealthFinding {
-    if ReplicaTrouble::of(error) == ReplicaTrouble::Migrating {
-        return HealthFinding::new(Starting, format!("{id} is busy on {}", node.display_name()))
-            .with_error(error);
-    }
-    if Reason::LacksValue.matches(error) {
-        let text = format!("{id} waits for a value on {}", node.display_name());
-        return HealthFinding::new(Waiting, text).with_error(error);
-    }
-    HealthFinding::new(Failure, format!("{id} fails on {}", node.display_name())).with_error(error)
+    let (level, kind, state) = match ReplicaTrouble::of(error) {
+        ReplicaTrouble::Migrating => (Starting, StuckStarting, "is busy"),
+        _ if Reason::LacksValue.matches(error) => (Waiting, MissingValue, "waits for a value"),
+        ReplicaTrouble::Damaged => (Failure, DamagedData, "fails"),
+        _ => (Failure, AppFailing, "fails"),
+    };
+    let text = format!("{id} {state} on {}", node.display_name());
+    HealthFinding::new(level, kind, text).with_error(error).of_part(id).on_node(node.id)
 }
 
 /// `till-1, which can't be reached`.

@@ -8,7 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
-use super::availability::{cut_off, fails_on, no_machine, obstacle};
+use super::availability::{cut_off, fails_on, no_machine, obstacle, unusable};
 use super::{
     AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas, work,
 };
@@ -18,6 +18,9 @@ use crate::deployment::{
 };
 use crate::membership::NodeStatus;
 use crate::placement::{Candidate, rank};
+use crate::problems::ProblemKind::{
+    AppFailing, LostRedundancy, NoMachine, ParkedMessages, SiteVacant, UpdateFailed,
+};
 use crate::statement::Backlog;
 
 /// Nodes that fell silent more than this long before their site did say nothing about its last version, in
@@ -65,9 +68,11 @@ pub(super) fn assess<'a>(
         assessor.add_vacated_sites();
     }
     assessor.add_idle_sites(observer);
-    let instances = deployment.parts_of(&app.name).flat_map(|(_, part)| part.instances.values());
-    let recorded = instances.filter_map(|instance| match &instance.data {
-        Some(DataLocation::Unusable(why)) => Some(HealthFinding::new(Failure, why)),
+    let instances = deployment
+        .parts_of(&app.name)
+        .flat_map(|(id, part)| part.instances.values().map(move |instance| (id, instance)));
+    let recorded = instances.filter_map(|(id, instance)| match &instance.data {
+        Some(DataLocation::Unusable(why)) => Some(unusable(id, why)),
         _ => None,
     });
     let recorded: BTreeSet<HealthFinding> = recorded.collect();
@@ -191,8 +196,11 @@ impl<'d, 'a> Assessor<'d, 'a> {
             for (node, error) in instance.failing.iter().filter(|(node, _)| node.is_offline) {
                 let (at, reported) =
                     (Some(site.unwrap_or(node.cell_site())), fails_on(id, node, error));
-                let level = if reported.level == Failure { Warning } else { Info };
-                self.carry(at, HealthFinding { level, ..reported });
+                let finding = match reported.level {
+                    Failure => HealthFinding { level: Warning, ..reported },
+                    _ => HealthFinding { level: Info, kind: None, ..reported },
+                };
+                self.carry(at, finding);
             }
             if let Some(obstacle) = &obstacle {
                 let nowhere = hosts.is_empty().then_some(*site);
@@ -295,8 +303,10 @@ impl<'d, 'a> Assessor<'d, 'a> {
             let mut finding = match self.deployment.part(target) {
                 None => HealthFinding::new(
                     Failure,
+                    AppFailing,
                     format!("{caller} needs {target}, which is not declared"),
-                ),
+                )
+                .shared(),
                 Some(part) => match part.instance_for(node) {
                     Some(instance) => self.obstacle(target, part.spec, instance)?,
                     None => no_machine(target, part.spec),
@@ -359,7 +369,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
             if !is_home {
                 self.note(
                     Some(site.unwrap_or(node.cell_site())),
-                    HealthFinding::new(Warning, text),
+                    HealthFinding::new(Warning, LostRedundancy, text).for_lack_of([node.id]),
                 );
             }
             is_explained = true;
@@ -373,7 +383,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
         };
         if running < wanted && !is_explained {
             let text = format!("{id} runs on {running} of {wanted} machines");
-            self.note(Some(first), HealthFinding::new(Warning, text));
+            self.note(Some(first), HealthFinding::new(Warning, LostRedundancy, text).of_part(id));
         }
     }
 
@@ -400,7 +410,11 @@ impl<'d, 'a> Assessor<'d, 'a> {
                  --label {label}=NAME",
                 list(&names)
             );
-            self.findings.insert(HealthFinding::new(if is_meant { Warning } else { Info }, text));
+            self.findings.insert(if is_meant {
+                HealthFinding::new(Warning, NoMachine, text)
+            } else {
+                HealthFinding::remark(text)
+            });
         }
         all
     }
@@ -448,7 +462,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
         for site in self.deployment.vacated_sites(&self.app.name) {
             let health = self.site(Some(site));
             health.state = ServiceState::Waiting;
-            health.findings.insert(HealthFinding::new(Waiting, text));
+            health.findings.insert(HealthFinding::new(Waiting, SiteVacant, text));
         }
     }
 
@@ -481,7 +495,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
                 && (!observer.is_leaf || own == Some(at))
             {
                 let text = format!("runs no component: no machine there has {wanted}");
-                health.findings.insert(HealthFinding::new(Info, text));
+                health.findings.insert(HealthFinding::remark(text));
             }
         }
     }
@@ -499,7 +513,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
             "this node sees only its own site and {}; ask there for other sites",
             list(&names)
         );
-        self.findings.insert(HealthFinding::new(Info, text));
+        self.findings.insert(HealthFinding::remark(text));
         for hub in hubs.into_iter().filter(|hub| !deployment.has_contact(*hub)) {
             self.site(Some(hub));
         }
@@ -519,7 +533,11 @@ fn behind_migrations(finding: HealthFinding) -> HealthFinding {
         .error
         .as_ref()
         .is_some_and(|why| ReplicaTrouble::of(why) == ReplicaTrouble::MigrationFailed);
-    if is_migration { HealthFinding { level: Warning, ..finding } } else { finding }
+    if is_migration {
+        HealthFinding { level: Warning, kind: Some(UpdateFailed), ..finding }
+    } else {
+        finding
+    }
 }
 
 /// Whether any of `findings` makes a site fail. A failed migration does not, while the components run.
@@ -539,6 +557,7 @@ fn parked(backlog: Backlog, place: &str) -> Option<HealthFinding> {
     };
     Some(HealthFinding::new(
         Warning,
+        ParkedMessages,
         format!("{count} parked{place}; see: wattle message outbox parked"),
     ))
 }

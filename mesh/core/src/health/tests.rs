@@ -8,7 +8,8 @@ use crate::membership::NodeStatus;
 
 fn assess<T>(chain: &Chain, from: &str, read: impl FnOnce(&AppHealth<'_>) -> T) -> T {
     let update = |site: SiteRef<'_>| {
-        let rolled_back = HealthFinding::new(FindingLevel::Warning, "rolled back");
+        let rolled_back =
+            HealthFinding::new(FindingLevel::Warning, ProblemKind::UpdateFailed, "rolled back");
         (site.name == "late").then(|| rolled_back.with_error("no probe"))
     };
     let is_leaf = !from.starts_with("hq");

@@ -13,6 +13,7 @@ mod mux;
 mod outbox;
 mod outcomes;
 mod pacer;
+mod problems;
 mod redial;
 mod renewal;
 mod replicator;

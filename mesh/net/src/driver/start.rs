@@ -158,6 +158,7 @@ pub(crate) async fn start(
         about: about.clone(),
         backlogs: Default::default(),
         failing_handlers: Default::default(),
+        conditions: Default::default(),
         labels_for_older_author: Default::default(),
         listening: watch::channel(Vec::new()).0,
         reachable: watch::channel(Vec::new()).0,

@@ -12,6 +12,7 @@ use wattle_mesh_core::cells::{listing, metered};
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::membership::clones;
 use wattle_mesh_core::node::{MeshNode, RemoteMember};
+use wattle_mesh_core::problems::Conditions;
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
@@ -220,6 +221,7 @@ impl Driver {
             load: said.and_then(|said| said.load.as_deref().cloned()).unwrap_or_default(),
             backlog: BTreeMap::new(),
             failing_handlers: BTreeMap::new(),
+            conditions: Conditions::default(),
             last_contact: machine.last_contact(id),
             audit: said.and_then(|said| said.audit.as_deref().cloned()),
         }
@@ -244,6 +246,7 @@ impl Driver {
                 node.status == NodeStatus::Alive && node.cell == *self.cell_directory.own();
             node.name = names::take(labels).or(last_name.filter(|_| !is_awaited));
             node.failing_handlers = outcomes::take(labels);
+            node.conditions = Conditions::take(labels);
             node.backlog = backlog::take(labels);
             node.has_metered_link = metered::take(labels);
             listing::remove_details(labels);

@@ -1,0 +1,157 @@
+//! The durable state of one destination, which the nodes of its site copy to each other.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::trust::UnixMillis;
+
+use super::{Notifier, Silences};
+use crate::problems::{Survey, Tracker};
+use crate::time::Time;
+
+/// Maximum number of senders that a revision counts. Forgetting one can only cause a needless merge.
+const MAX_SENDERS: usize = 64;
+
+/// The delay before the first retry of a request. It doubles up to the maximum.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(60);
+
+/// The state of one destination.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Ledger {
+    revision: Revision,
+    tracker: Tracker,
+    notifier: Notifier,
+    failure: Option<DeliveryFailure>,
+    #[serde(skip)]
+    retry: Option<(Time, Duration)>,
+}
+
+/// A version vector: the number of changes that each sender has made to a ledger.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision(BTreeMap<NodeId, u64>);
+
+/// The failure of all requests since some time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryFailure {
+    /// The time of the first.
+    pub since: UnixMillis,
+    /// The reason for the last.
+    pub why: String,
+}
+
+impl Revision {
+    /// Whether it has every change of `other`.
+    pub fn covers(&self, other: &Self) -> bool {
+        other.0.iter().all(|(node, count)| self.0.get(node).is_some_and(|own| own >= count))
+    }
+
+    fn advance(&mut self, me: NodeId) {
+        let own = self.0.remove(&me).unwrap_or_default();
+        while self.0.len() >= MAX_SENDERS {
+            self.0.pop_first();
+        }
+        self.0.insert(me, own.saturating_add(1));
+    }
+}
+
+impl Ledger {
+    /// Its revision. It must be saved and copied whenever this changes.
+    pub fn revision(&self) -> &Revision {
+        &self.revision
+    }
+
+    /// Its incidents.
+    pub fn tracker(&self) -> &Tracker {
+        &self.tracker
+    }
+
+    /// Its notifications.
+    pub fn notifier(&self) -> &Notifier {
+        &self.notifier
+    }
+
+    /// The failure of the last request, if it has failed.
+    pub fn failure(&self) -> Option<&DeliveryFailure> {
+        self.failure.as_ref()
+    }
+
+    /// Prepares for a time as the sender. Its holds are from an earlier one.
+    pub fn take_over(&mut self) {
+        self.tracker.restart_holds();
+        self.retry = None;
+    }
+
+    /// Handles a survey on the sender `me`.
+    pub fn observe(
+        &mut self,
+        me: NodeId,
+        (now, wall): (Time, UnixMillis),
+        survey: &Survey,
+        silences: &Silences,
+    ) {
+        let has_moved = self.tracker.handle(now, wall, survey);
+        let has_queued = self.notifier.handle(now, wall, &self.tracker, silences);
+        if has_moved || has_queued {
+            self.revision.advance(me);
+        }
+    }
+
+    /// Whether a request may be made, after the failures so far.
+    pub fn may_send(&self, now: Time) -> bool {
+        self.retry.is_none_or(|(failed, delay)| now.since(failed) >= delay)
+    }
+
+    /// Notes that the webhook has accepted the next notification.
+    pub fn delivered(&mut self, me: NodeId) {
+        self.notifier.mark_delivered();
+        self.reached(me);
+        self.revision.advance(me);
+    }
+
+    /// Notes that the webhook has accepted a request.
+    pub fn reached(&mut self, me: NodeId) {
+        self.retry = None;
+        if self.failure.take().is_some() {
+            self.revision.advance(me);
+        }
+    }
+
+    /// Notes that a request has failed.
+    pub fn failed(&mut self, me: NodeId, (now, wall): (Time, UnixMillis), why: String) {
+        let delay = self.retry.map_or(FIRST_RETRY, |(_, delay)| (2 * delay).min(MAX_RETRY));
+        self.retry = Some((now, delay));
+
+        let since = self.failure.as_ref().map_or(wall, |failure| failure.since);
+        let failure = Some(DeliveryFailure { since, why });
+        if self.failure != failure {
+            self.failure = failure;
+            self.revision.advance(me);
+        }
+    }
+
+    /// Takes the copy of another node, if that continues this one.
+    pub fn follow(&mut self, other: Self) {
+        if other.revision.covers(&self.revision) && other.revision != self.revision {
+            *self = other;
+        }
+    }
+
+    /// Takes the copy of another node on the sender `me`, also if both have sent meanwhile.
+    pub fn absorb(&mut self, me: NodeId, other: Self) {
+        if self.revision.covers(&other.revision) || other.revision.covers(&self.revision) {
+            return self.follow(other);
+        }
+
+        self.tracker.adopt(&other.tracker);
+        self.notifier.merge(&other.notifier);
+        self.failure = None;
+        for (node, count) in other.revision.0 {
+            let own = self.revision.0.entry(node).or_default();
+            *own = count.max(*own);
+        }
+        self.revision.advance(me);
+    }
+}
