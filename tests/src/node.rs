@@ -167,6 +167,12 @@ impl TestNode {
 
     /// Sends a GET request for `path` directly to the node's API, without the CLI.
     pub async fn api(&self, path: &str) -> Value {
+        let body = self.api_text(path).await;
+        serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
+    }
+
+    /// Like [`Self::api`], for a response that is not JSON.
+    pub async fn api_text(&self, path: &str) -> String {
         let mut socket = UnixStream::connect(self.data().join("api.sock")).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nhost: wattle\r\nconnection: close\r\n\r\n");
         socket.write_all(request.as_bytes()).await.unwrap();
@@ -174,7 +180,7 @@ impl TestNode {
         socket.read_to_string(&mut answer).await.unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 200"), "{path}: {answer}");
-        serde_json::from_str(body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
+        body.into()
     }
 
     /// The node's view of the mesh.

@@ -5,14 +5,17 @@
 
 mod base64_wire;
 mod client;
+mod facts;
 pub mod from_manifest;
 mod if_known;
 mod json_lines;
 mod names;
+mod reach;
 mod rollback;
 pub mod signing;
 pub mod tls;
 mod types;
+mod webhook_url;
 
 pub use base64_wire::{Base64Wire, Base64WireError};
 pub use client::credentials::read_key_proof;
@@ -22,5 +25,7 @@ pub use client::{
 pub use if_known::IfKnown;
 pub use json_lines::json_lines;
 pub use names::Names;
+pub use reach::Reached;
 pub use rollback::RollbackTargets;
 pub use types::*;
+pub use webhook_url::{InvalidWebhookUrl, WebhookUrl};

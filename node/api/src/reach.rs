@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::NodeId;
-use wattle_node_api::{MemberStatus, NodeInfo, Reachability};
+
+use crate::{MemberStatus, NodeInfo, Reachability};
 
 /// The nodes that at least one node reaches, each with its cell. All nodes would report the same about the others.
-pub(super) struct Reached<'a>(BTreeMap<NodeId, &'a str>);
+pub struct Reached<'a>(BTreeMap<NodeId, &'a str>);
 
 /// A partition: a node reaches another neither directly nor through a relay.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Cut {
-    pub(super) from: NodeId,
-    pub(super) to: NodeId,
-    /// Whether the reverse direction fails too.
-    pub(super) is_mutual: bool,
+pub(crate) struct Cut {
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
 }
 
 impl<'a> Reached<'a> {
-    pub(super) fn of(nodes: &'a [NodeInfo]) -> Self {
+    /// Evaluates the reports of `nodes`.
+    pub fn of(nodes: &'a [NodeInfo]) -> Self {
         // If two nodes were lost together, their last reports about each other prove neither alive.
         let is_heard =
             |node: &&NodeInfo| node.is_self || node.connected || node.status == MemberStatus::Alive;
@@ -42,12 +42,12 @@ impl<'a> Reached<'a> {
     }
 
     /// Whether any node reaches `node`.
-    pub(super) fn contains(&self, node: NodeId) -> bool {
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
         self.0.contains_key(&node)
     }
 
     /// The view that `node` has of the nodes in its cell that others reach, but it does not reach directly.
-    pub(super) fn missed_by(&self, node: &'a NodeInfo) -> BTreeMap<NodeId, &'a Reachability> {
+    pub fn missed_by(&self, node: &'a NodeInfo) -> BTreeMap<NodeId, &'a Reachability> {
         if !self.contains(node.id) {
             // Its report is outdated.
             return BTreeMap::new();
@@ -61,7 +61,7 @@ impl<'a> Reached<'a> {
     }
 
     /// The partitions between pairs of nodes, each listed once.
-    pub(super) fn cuts(&self, nodes: &'a [NodeInfo]) -> Vec<Cut> {
+    pub(crate) fn cuts(&self, nodes: &'a [NodeInfo]) -> Vec<Cut> {
         let is_cut =
             |how: &Reachability| matches!(how, Reachability::Suspect | Reachability::Unreachable);
         let missed = nodes.iter().map(|node| (node.id, self.missed_by(node)));
@@ -71,11 +71,7 @@ impl<'a> Reached<'a> {
         };
         let pairs =
             missed.iter().flat_map(|(from, others)| others.keys().map(move |to| (from, to)));
-        let cuts = pairs.filter(|(from, to)| misses(from, to)).map(|(from, to)| Cut {
-            from: *from,
-            to: *to,
-            is_mutual: misses(to, from),
-        });
-        cuts.filter(|cut| !cut.is_mutual || cut.from < cut.to).collect()
+        let cuts = pairs.filter(|(from, to)| misses(from, to) && (from < to || !misses(to, from)));
+        cuts.map(|(from, to)| Cut { from: *from, to: *to }).collect()
     }
 }

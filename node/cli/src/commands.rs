@@ -9,10 +9,10 @@ use clap::{Parser, Subcommand};
 use wattle_contracts::manifest::json_schema;
 
 use crate::{
-    add, apply, apps, audit, backup, build, bundle, call, compile, completions, config, demo,
-    deploy, dev, doctor, history, import, inspect, invite, keys, leave, links, logs, mesh, metrics,
-    new, nodes, operator, outbox, output, plan, publish, publishers, pull, push, revert, revoke,
-    rm, rotate_key, run, secret, sign, sim, site, status, store, token, ui, up, why,
+    add, alert, apply, apps, audit, backup, build, bundle, call, compile, completions, config,
+    demo, deploy, dev, doctor, history, import, inspect, invite, keys, leave, links, logs, mesh,
+    metrics, new, nodes, operator, outbox, output, plan, publish, publishers, pull, push, revert,
+    revoke, rm, rotate_key, run, secret, sign, sim, site, status, store, token, ui, up, why,
 };
 
 /// Run signed WebAssembly apps on your own machines, without a broker.
@@ -71,6 +71,9 @@ pub(super) enum Verb {
     /// Carry apps, data and logs across an air gap, on a stick.
     #[command(subcommand)]
     Bundle(bundle::BundleVerb),
+    /// Send problems to webhooks, and silence them.
+    #[command(subcommand)]
+    Alert(alert::AlertVerb),
     Ui(ui::Ui),
     /// Simulate a mesh with partitions, crashes and bad disks.
     #[command(subcommand)]
@@ -110,6 +113,7 @@ impl Verb {
             Self::Mesh(verb) => done(verb.run().await),
             Self::Access(verb) => verb.run().await,
             Self::Bundle(verb) => done(verb.run().await),
+            Self::Alert(verb) => done(verb.run().await),
             Self::Ui(verb) => done(verb.run().await),
             Self::Sim(verb) => verb.run().await,
             Self::Demo(verb) => verb.run().await,

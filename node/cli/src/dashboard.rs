@@ -8,7 +8,6 @@ mod call_table;
 mod files;
 mod guard;
 mod merge_patch;
-mod reach;
 mod server;
 mod sites;
 mod source;

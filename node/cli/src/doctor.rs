@@ -6,6 +6,7 @@ mod hardening;
 mod machine;
 mod messages;
 mod network;
+mod problems;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -16,8 +17,9 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
+use wattle_mesh_core::problems::{ProblemKind, Subject};
 use wattle_mesh_core::sites::AwaitsSite;
-use wattle_node_api::{Diagnosis, NodesReply, OutboxHolder};
+use wattle_node_api::{Diagnosis, NodesReply, OutboxHolder, ProblemInfo};
 use wattle_node_local::timestamp;
 
 use super::NodeArgs;
@@ -62,7 +64,8 @@ impl Doctor {
                 // The tests take seconds, in which connections may end.
                 let diagnosis: Diagnosis = client.post("/v1/diagnosis", &json!({})).await?;
                 let nodes: NodesReply = client.get("/v1/nodes").await?;
-                let mut findings = check(&nodes, &diagnosis);
+                let present = crate::status::problems::present(&client, &nodes).await?;
+                let mut findings = check(&nodes, &diagnosis, &present);
                 findings.push(machine::encryption(diagnosis.disk_encrypted));
                 let titles = nodes.site_titles();
                 let bundles = client.get("/v1/bundles").await.ok();
@@ -113,7 +116,12 @@ impl Finding {
     }
 }
 
-fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
+/// What to do about a problem of this `kind` that a check has found by itself.
+fn advice(kind: ProblemKind) -> String {
+    kind.advice(&Subject::default())
+}
+
+fn check(nodes: &NodesReply, diagnosis: &Diagnosis, present: &[ProblemInfo]) -> Vec<Finding> {
     let mut findings = network::peers(nodes, diagnosis);
     findings.extend(network::membership(nodes));
     findings.extend(network::mtu(diagnosis));
@@ -124,6 +132,7 @@ fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
     findings.extend(machine::stores(nodes));
     findings.push(machine::versions(nodes));
     findings.extend(site_wait(nodes));
+    findings.extend(problems::findings(present, nodes, diagnosis));
     findings
 }
 

@@ -28,7 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Apps", &["new", "add", "dev", "deploy", "status", "logs", "app", "component"]),
     ("Data", &["store", "message", "secret"]),
     ("Nodes", &["up", "invite", "doctor", "node", "site"]),
-    ("Mesh", &["ui", "mesh", "access", "bundle", "sim", "demo"]),
+    ("Mesh", &["ui", "alert", "mesh", "access", "bundle", "sim", "demo"]),
 ];
 
 /// Lines longer than this are hard to read, however wide the terminal is.

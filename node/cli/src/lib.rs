@@ -2,6 +2,7 @@
 
 mod add;
 mod age;
+mod alert;
 mod apply;
 mod apps;
 mod audit;

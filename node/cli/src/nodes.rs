@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use wattle_contracts::id::CellName;
 use wattle_mesh_core::membership::duplicates::REMEDY;
+use wattle_mesh_core::problems::{ProblemKind, Subject};
 use wattle_mesh_core::sites::AwaitsSite;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{
@@ -184,8 +185,8 @@ pub(crate) fn link_warnings(reply: &NodesReply) -> String {
     warnings.map(|one| format!("\n{}; {}\n", shown(&one.text), shown(&one.remedy))).collect()
 }
 
-/// The moves that have not ended, and the renewers whose right ends.
-pub(crate) fn member_notices(reply: &NodesReply) -> Vec<LinkWarning> {
+/// The moves that have not ended.
+pub(crate) fn moves(reply: &NodesReply) -> Vec<LinkWarning> {
     let names = reply.names();
     let moves = reply.moving.iter().map(|(node, site)| LinkWarning {
         text: format!(
@@ -195,26 +196,25 @@ pub(crate) fn member_notices(reply: &NodesReply) -> Vec<LinkWarning> {
         ),
         remedy: "if that lasts, see its log, and: wattle store ls".into(),
     });
+    moves.collect()
+}
+
+/// The moves, and the renewers whose right ends.
+fn member_warnings(reply: &NodesReply) -> String {
+    let names = reply.names();
     let renewers = reply.ending_renewers.iter().map(|(node, until)| {
         let ends = if reply.renewers.contains(node) { "ends" } else { "ended" };
-        let id = node.short();
         LinkWarning {
             text: format!(
                 "the right of {} to renew certificates {ends} at {}",
                 names.short(*node),
                 rfc3339(*until)
             ),
-            remedy: format!(
-                "extend it with the mesh's key (wattle mesh renewer {id}), or withdraw it \
-                 (wattle access revoke renewer/{id})"
-            ),
+            remedy: ProblemKind::Renewer
+                .advice(&Subject { node: Some(*node), ..Subject::default() }),
         }
     });
-    moves.chain(renewers).collect()
-}
-
-fn member_warnings(reply: &NodesReply) -> String {
-    let notices = member_notices(reply).into_iter();
+    let notices = moves(reply).into_iter().chain(renewers);
     notices.map(|one| format!("\n{}; {}\n", shown(&one.text), one.remedy)).collect()
 }
 

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod large_mesh;
 mod parts;
+pub(crate) mod problems;
 pub(crate) mod sites;
 
 use std::collections::BTreeSet;
@@ -39,9 +40,9 @@ const LOG_LINES: usize = 10;
 /// Maximum number of replicas that are queried for all sites.
 const MAX_QUERIED_REPLICAS: usize = 48;
 
-/// Show the status of an app at each site, or of the nodes.
+/// Show the problems, and an app at each site or the nodes.
 ///
-/// One screen shows whether the app serves, a row for each site (its state, version, last contact, messages and
+/// The problems come first, each with its id and the command that helps. Then one screen shows whether the app serves, a row for each site (its state, version, last contact, messages and
 /// failures), where each component runs or why it doesn't, the URLs, the location of the data, and the last log lines if
 /// something fails. With --cell, it shows one site in detail.
 #[derive(Args)]
@@ -52,6 +53,9 @@ pub(super) struct Status {
     /// List every site. By default, the healthy ones are only counted if there are many.
     #[arg(long, requires = "app")]
     all: bool,
+    /// List only the problems, and exit with status 1 if any needs action. Silenced ones don't count.
+    #[arg(long, conflicts_with = "all")]
+    check: bool,
     #[command(flatten)]
     site: SiteArgs,
     #[command(flatten)]
@@ -91,12 +95,19 @@ struct AppStatus {
 impl Status {
     pub(super) async fn run(self) -> Result<()> {
         let wanted = self.site.named();
+        if self.check {
+            return self.check().await;
+        }
         let name = match (&self.app, &wanted) {
             (Some(name), _) => name,
             (None, Some(site)) if site.label != CellName::LABEL => {
                 bail!("--site needs an app: wattle status APP --site {site}")
             }
             (None, _) => {
+                if !self.node.json {
+                    let client = self.node.client()?;
+                    print(&self.heading(&client, &client.get("/v1/nodes").await?).await?)?;
+                }
                 return Nodes { site: self.site, traffic: false, node: self.node }.run().await;
             }
         };
@@ -106,6 +117,8 @@ impl Status {
             bail!(AwaitsSite(name.clone()));
         }
 
+        let heading =
+            if self.node.json { String::new() } else { self.heading(&client, &nodes).await? };
         let mut reply: AppsReply = client.get("/v1/apps").await?;
         reply.apps.retain(|app| app.name == *name);
         let mut asker = Asker::new(&self.node, &nodes)?;
@@ -179,12 +192,32 @@ impl Status {
         if self.node.json {
             return print_json(&status);
         }
-        print(&text)?;
+        print(&(heading + &text))?;
 
         let plain = unreplicated(&client, &status.app, self.site.named()).await;
         status.stores.iter().chain(&plain).for_each(|store| emergencies.add_store(store));
         emergencies.print();
         Ok(())
+    }
+
+    async fn heading(&self, client: &Client, nodes: &NodesReply) -> Result<String> {
+        let site = self.site.named().map(Into::into);
+        let present = problems::present(client, nodes).await?;
+        Ok(problems::heading(present, self.app.as_ref(), site.as_ref()))
+    }
+
+    async fn check(&self) -> Result<()> {
+        if self.site.named().is_some() {
+            bail!("--check covers all sites, because one may fail for a cause at another");
+        }
+        let client = self.node.client()?;
+        if let Some(name) = &self.app {
+            let reply: AppsReply = client.get("/v1/apps").await?;
+            if reply.apps.iter().all(|app| app.name != *name) {
+                bail!("{}", not_declared(name, None));
+            }
+        }
+        problems::check(&client, self.app.as_ref(), self.node.json).await
     }
 }
 

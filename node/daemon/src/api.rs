@@ -14,6 +14,7 @@ mod tcp;
 mod uploads;
 mod visibility;
 
+pub(crate) use handlers::describe::nodes as describe_nodes;
 pub use hosts::HostName;
 pub(crate) use server::Socket;
 pub(crate) use socket_auth::FROM_SOCKET;

@@ -1,6 +1,7 @@
 //! Declaring apps, and the links, configuration, secrets and publishers beside them.
 
 mod addressed;
+mod alerts;
 mod apply;
 mod downgrade;
 mod elected_stores;

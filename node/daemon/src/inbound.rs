@@ -19,6 +19,7 @@ use wattle_node_stores::each_side::EachSideHost;
 use wattle_node_stores::followers::FollowerHost;
 use wattle_node_stores::replicas::ReplicaHost;
 
+use crate::alerts::Alerts;
 use crate::bundles::Bundles;
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
 use crate::peers::not_running;
@@ -38,6 +39,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) data: DataAccess,
     pub(crate) start_checks: StartChecker,
     pub(crate) questions: Arc<QuestionService>,
+    pub(crate) alerts: Arc<Alerts>,
     pub(crate) bundles: Arc<Bundles>,
     pub(crate) followers: Arc<FollowerHost>,
     pub(crate) each_side: Arc<EachSideHost>,
@@ -237,6 +239,7 @@ impl InboundDispatcher {
 
         // Boxed, so that a frequent call does not pay for the size of the largest future.
         match protocol {
+            Protocol::Alerts => Box::pin(self.alerts.serve(caller, payload, body)).await,
             Protocol::Bundles => Box::pin(self.bundles.serve(caller, payload, body)).await,
             Protocol::EachSide => {
                 Box::pin(self.each_side.serve(caller, &route.target, payload, body)).await

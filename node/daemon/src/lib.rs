@@ -4,6 +4,7 @@
 //! a node ([`process`] and its options). A running node is reached through `wattle_node_api`, whose replies about apps and nodes
 //! [`MeshSnapshot`] builds.
 
+mod alerts;
 mod api;
 mod apps;
 mod artifacts;
@@ -21,6 +22,7 @@ mod outbox;
 mod outcomes;
 mod peers;
 mod prefetch;
+mod problems;
 pub mod process;
 mod providers;
 mod questions;

@@ -36,6 +36,7 @@ use wattle_node_stores::office_copies::OfficeCopies;
 use wattle_node_stores::replicas::ReplicaHost;
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
+use crate::alerts::Alerts;
 use crate::apps::{NodeValues, Replicas, ValueSources};
 use crate::artifacts::ArtifactLoader;
 use crate::bundles::{
@@ -49,6 +50,7 @@ use crate::gateway::{GatewayOptions, RequestHandler, WebSocketServer};
 use crate::inbound::InboundDispatcher;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
+use crate::problems::Problems;
 use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
 use crate::scheduler::{MAX_INSTANCES, StartChecker, Starter};
@@ -72,6 +74,8 @@ pub(crate) struct Node {
     pub(crate) bundles: Arc<Bundles>,
     pub(crate) dispatcher: Arc<InboundDispatcher>,
     pub(crate) deployer: Arc<Deployer>,
+    pub(crate) alerts: Arc<Alerts>,
+    pub(crate) problems: Arc<Problems>,
     pub(crate) sources: Arc<MetricSources>,
     pub(crate) running: Arc<Running>,
     pub(crate) replicas: Arc<Replicas>,
@@ -147,6 +151,7 @@ impl Node {
         let former = data_dir.other_opening_keys()?.into_iter().map(Arc::new);
         let keys: Vec<_> = [Arc::clone(key)].into_iter().chain(former).collect();
         let bundle_keys = keys.clone();
+        let alert_keys = Secrets::new(keys.clone());
         let cache = CacheConfig {
             directory: data_dir.code_cache(),
             limit: CacheConfig::LIMIT,
@@ -351,7 +356,10 @@ impl Node {
             processes: processes.clone(),
             checks: Arc::default(),
         };
+        let alerts =
+            Arc::new(Alerts::new(state.clone(), alert_keys, audit.clone(), data_dir.alerts()));
         let dispatcher = Arc::new(InboundDispatcher {
+            alerts: alerts.clone(),
             start_checks,
             bundles: bundles.clone(),
             state: state.clone(),
@@ -381,15 +389,18 @@ impl Node {
             router.host_services(),
             dev,
         ));
+        let snapshots = SnapshotSources {
+            state: state.clone(),
+            bundles: bundles.clone(),
+            replicas: replicas.clone(),
+            updates: updates.clone(),
+            providers: providers.clone(),
+        };
+        let problems = Arc::new(Problems::new(snapshots.clone(), alerts.clone()));
         let sources = Arc::new(MetricSources {
             state: state.clone(),
-            snapshots: SnapshotSources {
-                state: state.clone(),
-                bundles: bundles.clone(),
-                replicas: replicas.clone(),
-                updates: updates.clone(),
-                providers: providers.clone(),
-            },
+            snapshots,
+            problems: problems.clone(),
             running: running.clone(),
             known_damage: known_damage.clone(),
             repeats,
@@ -414,6 +425,8 @@ impl Node {
             bundles,
             dispatcher,
             deployer,
+            alerts,
+            problems,
             sources,
             running,
             replicas,

@@ -246,6 +246,11 @@ impl DataDir {
         self.root.join("rollouts")
     }
 
+    /// The folder for the ledgers of webhooks.
+    pub fn alerts(&self) -> PathBuf {
+        self.root.join("alerts")
+    }
+
     /// The folder for the state and the cargo of bundles.
     pub fn bundles(&self) -> PathBuf {
         self.root.join("bundles")

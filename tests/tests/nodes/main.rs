@@ -11,6 +11,7 @@
 )]
 
 mod adapters;
+mod alerts;
 mod all_sites;
 mod api_tcp;
 mod app_routes;

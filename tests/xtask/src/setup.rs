@@ -53,6 +53,8 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     // PostgreSQL's server is not in `PATH`, but this tool is installed with it.
     ("pg_ctlcluster", "postgresql"),
     ("pgbouncer", "pgbouncer"),
+    // Its service has the ports 9093 and 9094, which are below those of tests.
+    ("prometheus-alertmanager", "prometheus-alertmanager"),
     ("rabbitmq-server", "rabbitmq-server"),
     ("redis-server", "redis-server"),
     ("tinyproxy", "tinyproxy-bin"),

@@ -9,6 +9,7 @@ use wattle_contracts::record::{App, Handler, HandlerKey};
 use super::FindingLevel::{Failure, Warning};
 use super::{HealthFinding, list};
 use crate::deployment::{Deployment, ObservedNode, SiteRef};
+use crate::problems::ProblemKind;
 use crate::statement::Backlog;
 
 /// The failing handlers of `app`, each with the site of the nodes that report it. Those across an air gap count too.
@@ -58,8 +59,8 @@ pub(super) fn failing_handlers<'a>(
         let mut names: Vec<String> = nodes.iter().map(|node| node.display_name()).collect();
         names.sort();
         let text = format!("{what} fail on {}; see: wattle logs {}", list(&names), app.name);
-        findings
-            .push((site, HealthFinding::new(if is_taken_over { Warning } else { Failure }, text)));
+        let level = if is_taken_over { Warning } else { Failure };
+        findings.push((site, HealthFinding::new(level, ProblemKind::HandlerFailing, text)));
     }
     findings
 }
@@ -85,5 +86,5 @@ pub(super) fn overdue(backlog: Backlog, place: &str) -> Option<HealthFinding> {
         "messages have waited{place} for more than {}; see: wattle message outbox",
         format_millis(age)
     );
-    Some(HealthFinding::new(Warning, text))
+    Some(HealthFinding::new(Warning, ProblemKind::Backlog, text))
 }

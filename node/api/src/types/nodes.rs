@@ -231,6 +231,9 @@ pub struct NodeInfo {
     /// The stores in which it has found damage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<ComponentId>,
+    /// The conditions that it has noticed about itself, such as `disk-low`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<String>,
     /// Its own report of how it reaches the other nodes.
     pub sees: BTreeMap<NodeId, Reachability>,
     /// The measured round trip, in microseconds.

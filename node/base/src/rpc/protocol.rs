@@ -15,6 +15,8 @@ const PACKAGE: &str = "node";
 /// A protocol between the services of two nodes. Its calls follow no link, so the serving end decides who may make them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
+    /// The ledgers of webhooks, between the nodes of a site.
+    Alerts,
     /// The parts of a bundle that other nodes on the same side of an air gap pack and take.
     Bundles,
     /// Merges between the replicas of an `each-side` store.
@@ -52,6 +54,7 @@ impl Protocol {
 
         let is_from_itself = matches!(source, Source::Component(source) if source == target);
         let named = [
+            Self::Alerts,
             Self::Bundles,
             Self::EachSide,
             Self::Followers,
@@ -75,7 +78,8 @@ impl Protocol {
             Self::RestorePoints | Self::StartChecks => Some(StoreSenders::Holders),
             // Each node has its own parcels.
             Self::Parcels => Some(StoreSenders::Named),
-            Self::Bundles
+            Self::Alerts
+            | Self::Bundles
             | Self::EachSide
             | Self::Followers
             | Self::Questions
@@ -91,7 +95,8 @@ impl Protocol {
             // An operator's call opens no connection where a relay exists.
             Self::Bundles | Self::Questions | Self::Transfers => Source::Operator,
             // Relays pass on a call from a store to itself without knowing the protocol.
-            Self::EachSide
+            Self::Alerts
+            | Self::EachSide
             | Self::Followers
             | Self::Parcels
             | Self::Replicas
@@ -132,6 +137,7 @@ impl Protocol {
 
     fn interface(self) -> &'static str {
         match self {
+            Self::Alerts => "alerts",
             Self::Bundles => "bundles",
             Self::EachSide => "each-side",
             Self::Followers => "followers",
@@ -148,6 +154,7 @@ impl Protocol {
 
     fn function(self) -> &'static str {
         match self {
+            Self::Alerts => "exchange",
             Self::Bundles => "bundle",
             Self::EachSide => "merge",
             Self::Followers => "follow",

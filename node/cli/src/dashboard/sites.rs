@@ -57,7 +57,7 @@ pub(super) struct CellSummary {
 
 impl CellSummary {
     /// Whether none of its nodes is alive.
-    pub(super) fn is_silent(&self) -> bool {
+    fn is_silent(&self) -> bool {
         [HealthState::NoContact.as_str(), HealthState::Offline.as_str()].contains(&self.state)
     }
 

@@ -7,12 +7,14 @@ use futures::stream::BoxStream;
 use http::StatusCode;
 use serde_json::Value;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_node_api::{AppsReply, CallStatsView, NodesReply, PeerCalls};
+use wattle_node_api::{AppsReply, CallStatsView, NodesReply, PeerCalls, ProblemInfo};
 
 /// The mesh and its apps, as one node sees them.
 pub(crate) struct MeshState {
     pub(crate) nodes: NodesReply,
     pub(crate) apps: AppsReply,
+    /// The present problems, worst first.
+    pub(crate) problems: Vec<ProblemInfo>,
     /// The apps' URLs on the queried node, for routes that match any host.
     pub(crate) urls: BTreeMap<AppName, Vec<String>>,
     /// A sentence about the machine failures that the apps survive, if the node reports it.

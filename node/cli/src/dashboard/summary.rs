@@ -7,12 +7,11 @@ use serde::Serialize;
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::HttpRoute;
 use wattle_node_api::{
-    AppInfo, ComponentInfo, MemberStatus, NodeInfo, ProviderInfo, Reachability, TimerInfo,
+    AppInfo, ComponentInfo, MemberStatus, NodeInfo, ProviderInfo, Reachability, Reached, TimerInfo,
 };
 use wattle_node_local::timestamp::rfc3339;
 
 use super::call_table::{CallTable, Traffic};
-use super::reach::Reached;
 use super::sites::{CellSummary, HealthSummary, cells, homes, is_sited};
 use super::source::MeshState;
 use super::verdict::{Called, Verdict, called};

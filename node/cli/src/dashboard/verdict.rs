@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use wattle_contracts::id::{AppName, NodeId};
 use wattle_mesh_core::health::list;
-use wattle_node_api::{AppHealthInfo, HealthState, MemberStatus, NodeInfo};
+use wattle_node_api::{AppHealthInfo, HealthState, NodeInfo};
 
-use super::reach::{Cut, Reached};
 use super::sites::{CellSummary, is_sited};
 use super::source::MeshState;
 
@@ -56,12 +55,6 @@ struct Notice {
     app: Option<AppName>,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<NodeId>,
-}
-
-impl Notice {
-    fn of_node(node: NodeId, text: String) -> Self {
-        Self { text, app: None, node: Some(node) }
-    }
 }
 
 /// Computes the display names of nodes.
@@ -135,94 +128,22 @@ fn headline(apps: &[(&str, &AppHealthInfo)]) -> (Level, String) {
     (level, sentence)
 }
 
-/// The problems that need an operator, unless the table of sites has them: those of apps first, then those of machines.
+/// The problems that need an operator, and then the compilations, unless the table of sites has those.
 fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice> {
-    let name = |node: &NodeId| called.get(node).cloned().unwrap_or_else(|| node.short());
-    let (has_table, mut found) = (is_sited(state, cells), Vec::new());
-    // The nodes whose absence a row of that table explains.
-    let mut explained = BTreeSet::<NodeId>::new();
-    for app in &state.apps.apps {
-        let Some(health) = &app.health else { continue };
-        let troubled = health.sites.iter().filter(|site| has_table && site.needs_attention);
-        explained.extend(troubled.flat_map(|site| &site.nodes));
-        let of_sites = health.sites.iter().filter(|_| !has_table).flat_map(|site| &site.notes);
-        for note in of_sites.chain(&health.notes).filter(|note| !note.is_remark) {
-            let notice = Notice { text: note.to_string(), app: Some(app.name.clone()), node: None };
-            found.push((health.state != HealthState::Failing, notice));
-        }
-    }
-    found.sort_by_key(|(serves, _)| *serves);
-    let mut notices: Vec<Notice> = found.into_iter().map(|(_, notice)| notice).collect();
-    for one in &state.apps.compiling {
-        let text = format!("{} is compiling {}", name(&one.node), one.component);
-        let notice = Notice { text, app: Some(one.component.app.clone()), node: None };
-        notices.extend((!has_table).then_some(notice));
-    }
-    let mut silent_cells = BTreeSet::new();
-    let reached = Reached::of(&state.nodes.nodes);
-    for node in &state.nodes.nodes {
-        let (id, called) = (node.id, name(&node.id));
-        if matches!(node.status, MemberStatus::Suspect | MemberStatus::Unreachable)
-            && !reached.contains(id)
-        {
-            let cell = state.nodes.site_title(&node.cell);
-            let is_silent = cells.get(cell).is_some_and(CellSummary::is_silent);
-            let text = if is_silent {
-                format!("no contact with {cell}")
-            } else {
-                format!("{called} can't be reached")
-            };
-            let is_named = explained.contains(&id)
-                || notices.iter().take(MAX_NOTICES).any(|one| one.text == text);
-            if !is_named && (!is_silent || silent_cells.insert(cell)) {
-                notices.push(Notice::of_node(id, text));
-            }
-        } else if node.one_way {
-            notices.push(Notice::of_node(id, format!("{called} does not hear this node")));
-        }
-        if !node.damaged.is_empty() {
-            notices.push(Notice::of_node(
-                id,
-                format!("{called} has damaged data: run wattle store check; see: wattle help damaged-data"),
-            ));
-        }
-        if node.duplicate_key {
-            notices.push(Notice::of_node(id, format!("two nodes run with the key of {called}")));
-        }
-        if node.certificate.as_ref().is_some_and(|certificate| certificate.late) {
-            notices.push(Notice::of_node(id, format!("the certificate of {called} expires soon")));
-        }
-    }
-    for Cut { from, to, is_mutual } in reached.cuts(&state.nodes.nodes) {
-        let (one, other) = (name(&from), name(&to));
-        notices.push(Notice::of_node(
-            from,
-            if is_mutual {
-                format!("{one} and {other} don't reach each other")
-            } else {
-                format!("{one} does not reach {other}")
-            },
-        ));
-    }
-    for (cell, [one, other]) in &state.nodes.split_cells {
-        let text = format!(
-            "the site {} is split: {} and {} don't reach each other",
-            state.nodes.site_title(cell),
-            name(one),
-            name(other)
-        );
-        notices.push(Notice::of_node(*one, text));
-    }
-    let clock = state
-        .nodes
-        .clock_off
-        .iter()
-        .map(|off| format!("{off}: correct the clock; see: wattle help wrong-clock"));
-    let refusals = state.nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh);
-    let refusals = refusals
-        .map(|refusal| format!("{} refuses this node: {}", name(&refusal.node), refusal.reason));
-    notices.extend(clock.chain(refusals).map(|text| Notice { text, app: None, node: None }));
-    notices
+    let problems = state.problems.iter().filter(|problem| problem.needs_action());
+    let problems = problems.map(|problem| Notice {
+        text: format!("{}: {}", problem.text, problem.advice),
+        app: problem.app.clone(),
+        node: problem.node,
+    });
+
+    let has_table = is_sited(state, cells);
+    let compiling = state.apps.compiling.iter().filter(|_| !has_table).map(|one| {
+        let name = called.get(&one.node).cloned().unwrap_or_else(|| one.node.short());
+        let text = format!("{name} is compiling {}", one.component);
+        Notice { text, app: Some(one.component.app.clone()), node: None }
+    });
+    problems.chain(compiling).collect()
 }
 
 #[cfg(test)]
@@ -266,8 +187,10 @@ pub(super) mod tests {
         });
         let apps = json!({"apps": apps.collect::<Vec<_>>()});
         let nodes = json!({"mesh": "mesh", "nodes": nodes, "differs": [], "renewers": []});
+        let nodes: wattle_node_api::NodesReply = serde_json::from_value(nodes).unwrap();
         MeshState {
-            nodes: serde_json::from_value(nodes).unwrap(),
+            problems: nodes.problems_of_machines(),
+            nodes,
             apps: serde_json::from_value(apps).unwrap(),
             urls: BTreeMap::new(),
             survival: None,
@@ -326,8 +249,10 @@ pub(super) mod tests {
         };
         let state = state(&[node(1, "a", "alive"), lost(2, "b", 3), lost(3, "c", 2)], &[]);
         let notices = notices(&state, &called(&state.nodes.nodes), &Cells::new());
-        let said: Vec<&str> = notices.iter().map(|notice| notice.text.as_str()).collect();
-        assert_eq!(said, ["b can't be reached", "c can't be reached"]);
+        let mut said: Vec<&str> =
+            notices.iter().filter_map(|it| it.text.split(": ").next()).collect();
+        said.sort_unstable();
+        assert_eq!(said, ["b at main can't be reached", "c at main can't be reached"]);
     }
 
     #[test]

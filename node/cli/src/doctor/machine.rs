@@ -6,20 +6,15 @@ use std::path::PathBuf;
 use indicatif::HumanBytes;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::RELEASE_0_3;
+use wattle_mesh_core::problems::{LOW_DISK_BYTES, ProblemKind};
 use wattle_node_api::{ClientError, Diagnosis, MemberStatus, NodeInfo, NodesReply};
 use wattle_node_storage::state::Reserve;
 
-use super::Finding;
+use super::{Finding, advice};
 use crate::output::rfc3339;
 
 /// Clock offset above which timers and logs are noticeably wrong, in milliseconds.
 const MAX_CLOCK_OFFSET_MILLIS: u64 = 5_000;
-
-/// Free space below which the disk is reported, in bytes: room for an upgrade and a few updates.
-const MIN_DISK_BYTES: u64 = 1 << 30;
-
-const SET_CLOCK: &str = "set the time (timedatectl set-ntp true, or timedatectl set-time); \
-    see: wattle help wrong-clock";
 
 /// What can be checked without a node.
 pub(super) fn stopped(error: &ClientError, data: Option<PathBuf>) -> Vec<Finding> {
@@ -30,8 +25,9 @@ pub(super) fn stopped(error: &ClientError, data: Option<PathBuf>) -> Vec<Finding
 }
 
 pub(super) fn clocks(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
+    let set_clock = advice(ProblemKind::WrongClock);
     if let Some(off) = &nodes.clock_off {
-        return vec![Finding::problem("clock", off.clone(), SET_CLOCK)];
+        return vec![Finding::problem("clock", off.clone(), set_clock)];
     }
     let names = nodes.names();
     let off = |(id, ahead): (&NodeId, &i64)| {
@@ -42,7 +38,7 @@ pub(super) fn clocks(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> 
             let side = if *ahead > 0 { "ahead of" } else { "behind" };
             let (name, seconds) = (names.short(*id), ahead.unsigned_abs() / 1000);
             let text = format!("the clock of {name} is {seconds} s {side} this machine's");
-            Finding::warning("clock", text, format!("on the machine that is wrong, {SET_CLOCK}"))
+            Finding::warning("clock", text, format!("on the machine that is wrong, {set_clock}"))
         })
     };
     let findings: Vec<Finding> = diagnosis.clock_offsets.iter().filter_map(off).collect();
@@ -54,34 +50,19 @@ pub(super) fn clocks(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> 
     vec![Finding::ok("clock", text)]
 }
 
-pub(super) fn certificates(nodes: &NodesReply) -> Vec<Finding> {
-    let names = nodes.names();
-    let expiring =
-        || nodes.nodes.iter().filter_map(|node| Some((node, node.certificate.as_ref()?)));
-    let late = expiring().filter(|(_, one)| one.late || one.expired).map(|(node, certificate)| {
-        let (name, until) = (names.short(node.id), rfc3339(certificate.until));
-        let remedy = format!(
-            "renew it (see: wattle help expired-certificate): with the mesh's key, run wattle mesh renew {}",
-            node.id
-        );
-        if certificate.expired {
-            Finding::problem("certificate", format!("that of {name} expired at {until}"), remedy)
-        } else {
-            Finding::warning("certificate", format!("that of {name} expires at {until}"), remedy)
-        }
-    });
-    let findings: Vec<Finding> = late.collect();
-    let text = match expiring().map(|(_, certificate)| certificate.until).min() {
-        _ if !findings.is_empty() => return findings,
+/// The first expiry, unless a certificate is among the problems.
+pub(super) fn certificates(nodes: &NodesReply) -> Option<Finding> {
+    let all = || nodes.nodes.iter().filter_map(|node| node.certificate.as_ref());
+    let text = match all().map(|certificate| certificate.until).min() {
+        _ if all().any(|certificate| certificate.late || certificate.expired) => return None,
         Some(first) => format!("all are valid until at least {}", rfc3339(first)),
         None => "none expires".into(),
     };
-    vec![Finding::ok("certificate", text)]
+    Some(Finding::ok("certificate", text))
 }
 
 pub(super) fn disk(left: Option<u64>) -> Finding {
-    let remedy = "delete other files on the disk of the data folder; wattle store ls shows the \
-                  size of each store; see: wattle help full-disk";
+    let remedy = advice(ProblemKind::LowDisk);
     let Some(left) = left else {
         let remedy = "check that the data folder's disk is mounted (df)";
         return Finding::warning("disk", "the free space is unknown".into(), remedy);
@@ -89,7 +70,7 @@ pub(super) fn disk(left: Option<u64>) -> Finding {
     let text = format!("{} are free for stores and files", HumanBytes(left));
     match left {
         0 => Finding::problem("disk", "it is full, so stores refuse writes".into(), remedy),
-        1..MIN_DISK_BYTES => Finding::warning("disk", format!("only {text}"), remedy),
+        1..LOW_DISK_BYTES => Finding::warning("disk", format!("only {text}"), remedy),
         _ => Finding::ok("disk", text),
     }
 }
@@ -111,7 +92,7 @@ pub(super) fn stores(nodes: &NodesReply) -> Option<Finding> {
     let own = nodes.nodes.iter().find(|node| node.is_self && !node.damaged.is_empty())?;
     let stores: Vec<String> = own.damaged.iter().map(ToString::to_string).collect();
     let text = format!("data is damaged or missing: {}", stores.join(", "));
-    Some(Finding::problem("stores", text, "run wattle store check; see: wattle help damaged-data"))
+    Some(Finding::problem("stores", text, advice(ProblemKind::DamagedData)))
 }
 
 pub(super) fn versions(nodes: &NodesReply) -> Finding {

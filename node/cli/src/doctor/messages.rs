@@ -1,8 +1,9 @@
 //! The check for messages that an inbox has lost.
 
+use wattle_mesh_core::problems::ProblemKind;
 use wattle_node_api::{NodesReply, OutboxHolder, published_text};
 
-use super::Finding;
+use super::{Finding, advice};
 
 /// Maximum number of gaps that are listed.
 const MAX_LISTED: usize = 20;
@@ -25,6 +26,6 @@ pub(super) fn gaps(holders: &[OutboxHolder], nodes: &NodesReply) -> Option<Findi
     let more = details.split_off(details.len().min(MAX_LISTED)).len();
     details.extend((more > 0).then(|| format!("and {more} more")));
     let text = "an inbox has lost messages that are no longer retained".into();
-    let remedy = "see wattle message outbox, repair the app's data, then run wattle message outbox dismiss GROUP";
+    let remedy = advice(ProblemKind::LostMessages);
     Some(Finding { details, ..Finding::warning("messages", text, remedy) })
 }

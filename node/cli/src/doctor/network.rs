@@ -2,14 +2,13 @@
 
 use wattle_contracts::wire::RELEASE_0_3;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_node_api::{
     Diagnosis, MemberStatus, NameLookup, NodeInfo, NodesReply, PeerDiagnosis, ProbeInfo,
     REJOIN_AFTER_REVOCATION, Transport,
 };
 
 use super::Finding;
-use crate::nodes::member_notices;
+use crate::nodes::moves;
 use crate::questions::first_few;
 use crate::revoke::IF_REVOKED_BY_THIEF;
 
@@ -154,21 +153,10 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
         };
         Finding::problem("membership", text, remedy)
     });
-    let duplicates = nodes.nodes.iter().filter(|node| node.duplicate_key).map(|node| {
-        let text = format!("two nodes run with the key of {}", names.short(node.id));
-        Finding::problem("membership", text, REMEDY)
-    });
-    let splits = nodes.split_cells.iter().map(|(cell, parts)| {
-        let site = nodes.site_title(cell);
-        let text = format!("at the site {site}, {} don't reach each other", names.all(parts));
-        let remedy =
-            "check its network; if they are in different places, give each its own label `cell`";
-        Finding::warning("membership", text, remedy)
-    });
-    let notices = member_notices(nodes);
+    let notices = moves(nodes);
     let links = nodes.link_warnings.iter().chain(&notices);
     let links = links.map(|one| Finding::warning("membership", one.text.clone(), &one.remedy));
-    refusals.chain(duplicates).chain(splits).chain(links).chain(absent_members(nodes)).collect()
+    refusals.chain(links).chain(absent_members(nodes)).collect()
 }
 
 /// The members that no test of the network covers: those that have left, or that only the roster lists.

@@ -134,7 +134,22 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("app revert", &["wattle app revert shop", "wattle app revert shop 3"]),
     ("app schema", &["wattle app schema > app.schema.json"]),
     ("app ls", &["wattle app ls", "wattle app ls --json"]),
-    ("status", &["wattle status shop", "wattle status chain --cell north", "wattle status"]),
+    (
+        "status",
+        &["wattle status shop", "wattle status chain --cell north", "wattle status --check"],
+    ),
+    (
+        "alert add",
+        &[
+            "wattle alert add http://localhost:9093/api/v2/alerts",
+            "wattle alert add - --format mattermost --name chat < url.txt",
+        ],
+    ),
+    ("alert ls", &["wattle alert ls"]),
+    ("alert rm", &["wattle alert rm chat"]),
+    ("alert test", &["wattle alert test chat"]),
+    ("alert silence", &["wattle alert silence site-silent/north --until 3d"]),
+    ("alert unsilence", &["wattle alert unsilence site-silent/north"]),
     ("app why", &["wattle app why shop/basket", "wattle app why chain/till --cell north"]),
     (
         "app link put",

@@ -251,6 +251,7 @@ mod tests {
             metered_link: false,
             slow_link: false,
             damaged: Vec::new(),
+            conditions: Vec::new(),
             sees: BTreeMap::new(),
             rtt_micros: rtt,
             addresses: Vec::new(),

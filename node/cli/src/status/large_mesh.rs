@@ -102,6 +102,7 @@ fn node(cell: &str, number: u8, sees: &Arc<ReachReport>) -> NodeView {
         runs: Runs { components, artifacts: vec![Digest::of(b"")], ..Runs::default() },
         load: Default::default(),
         backlog: [(id(role).app, Backlog { waiting: 1, parked: 0, ..Backlog::default() })].into(),
+        conditions: Default::default(),
         failing_handlers: Default::default(),
         last_contact: is_lost.then_some(UnixMillis(LAST_CONTACT)),
         audit: None,
@@ -189,7 +190,8 @@ fn survival(snapshot: &MeshSnapshot<'_>) -> SurviveReply {
 fn dashboard(snapshot: &MeshSnapshot<'_>) -> Value {
     let (nodes, apps) = replies(snapshot);
     let survival = Some(survival(snapshot).summary);
-    through_json(&summary_of(&MeshState { nodes, apps, urls: BTreeMap::new(), survival }))
+    let problems = snapshot.survey(nodes.facts()).problems().into_iter().map(Into::into).collect();
+    through_json(&summary_of(&MeshState { nodes, apps, problems, urls: BTreeMap::new(), survival }))
 }
 
 #[test]
@@ -230,7 +232,17 @@ fn a_hundred_sites_fit_on_one_screen_with_the_troubled_ones_first() {
         let summary = dashboard(snapshot);
         let verdict = &summary["verdict"];
         assert_eq!(verdict["sentence"], "The app chain fails at shop-2; no contact with shop-1.");
-        assert_eq!((&verdict["level"], &verdict["notices"]), (&json!("bad"), &json!([])));
+        assert_eq!(verdict["level"], "bad");
+        let notices = verdict["notices"].as_array().unwrap().iter();
+        let causes: Vec<_> = notices
+            .filter_map(|notice| Some(notice["text"].as_str()?.split_once(": ")?.0))
+            .collect();
+        let expected = [
+            "no contact with shop-1",
+            "till-1 at shop-2 can't be reached, which stops chain",
+            "till-2 at shop-3 can't be reached",
+        ];
+        assert_eq!(causes, expected);
         let silent = json!({ "state": "no-contact", "attention": true, "since": LAST_CONTACT });
         assert_eq!(summary["cells"]["shop-1"], silent);
         assert_eq!(summary["nodes"][node_id("shop-9", 1).to_string()]["name"], "till-1 (shop-9)");
@@ -252,6 +264,10 @@ fn time_of_status_and_dashboard_with_500_sites() {
                 println!("{shops:4} sites: {name:9} {:>8.1?}, {bytes} bytes", begun.elapsed());
             };
             time("status", &|| status(snapshot, None));
+            time("problems", &|| {
+                let nodes = MeshSnapshot::describe_nodes(snapshot.view, snapshot.me, &|_| None);
+                format!("{:?}", snapshot.survey(nodes.facts()).problems())
+            });
             time("survive", &|| survive::text(&survival(snapshot)));
             time("dashboard", &|| dashboard(snapshot).to_string());
         });

@@ -1,4 +1,4 @@
-//! The time of `--at`.
+//! The times of `--at` and `--until`.
 
 use std::str::FromStr;
 use std::{env, fmt, fs};
@@ -10,7 +10,7 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 use wattle_contracts::quantity;
 use wattle_node_local::timestamp;
 
-/// A time in the past, in milliseconds since the Unix epoch.
+/// A time, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Moment(pub(crate) u64);
 
@@ -23,7 +23,7 @@ pub(crate) struct MomentArg {
     pub(crate) moment: Option<Moment>,
 }
 
-/// The reason why a text names no single time in the past.
+/// The reason why a text names no single time that fits.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MomentError {
     #[error(
@@ -40,9 +40,27 @@ pub(crate) enum MomentError {
     UnknownZone,
     #[error("that is in the future: it is {0} now")]
     Future(Moment),
+    #[error(
+        "expected a date, such as 2027-02-01 or '2027-02-01 08:00', or a time from now, such as 3d"
+    )]
+    NoDeadline,
+    #[error("that is not in the future: it is {0} now")]
+    Past(Moment),
 }
 
 impl Moment {
+    /// Parses a date, with or without a time, or a duration from now.
+    pub(crate) fn in_future(text: &str) -> Result<Self, MomentError> {
+        let (text, now) = (text.trim(), timestamp::now());
+        let date = if text.contains(':') { text.into() } else { format!("{text} 00:00") };
+        let millis = match (quantity::duration(text), Self::of_date(&date, local_zone)) {
+            (Ok(duration), _) => now.plus(duration).0,
+            (_, Err(MomentError::Malformed)) => return Err(MomentError::NoDeadline),
+            (_, moment) => moment?.0,
+        };
+        if millis > now.0 { Ok(Self(millis)) } else { Err(MomentError::Past(Self(now.0))) }
+    }
+
     fn parse(
         text: &str,
         now: u64,
@@ -55,6 +73,11 @@ impl Moment {
             ));
         }
 
+        let moment = Self::of_date(text, local)?;
+        if moment.0 > now { Err(MomentError::Future(Self(now))) } else { Ok(moment) }
+    }
+
+    fn of_date(text: &str, local: impl FnOnce() -> Option<TimeZone>) -> Result<Self, MomentError> {
         // Other commands print times with this suffix.
         let text = text.replace(" UTC", "Z");
         let pieces = Pieces::parse(&text).map_err(|_| MomentError::Malformed)?;
@@ -74,8 +97,7 @@ impl Moment {
 
         let millis =
             offset.to_timestamp(civil).map_err(|_| MomentError::Malformed)?.as_millisecond();
-        let millis = u64::try_from(millis).unwrap_or(0);
-        if millis > now { Err(MomentError::Future(Self(now))) } else { Ok(Self(millis)) }
+        Ok(Self(u64::try_from(millis).unwrap_or(0)))
     }
 }
 

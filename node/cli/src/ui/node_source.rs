@@ -18,6 +18,7 @@ use wattle_node_api::{AppInfo, AppsReply, LogLine, MemberStatus, NodesReply, Pee
 use crate::dashboard::{CallReport, MeshSource, MeshState, SourceError};
 use crate::deploy::urls;
 use crate::questions::Asker;
+use crate::status::problems;
 use crate::{NodeArgs, audit, call_stats, logs};
 
 /// Timeout for the nodes to report their call counters.
@@ -52,7 +53,8 @@ impl NodeSource {
             Some(format!("{}.", said.get("summary")?.as_str()?.trim_end_matches('.')))
         });
         let urls = apps.apps.iter().map(|app| (app.name.clone(), urls_of(app, &nodes))).collect();
-        Ok(MeshState { nodes, apps, urls, survival })
+        let problems = problems::present(&client, &nodes).await?;
+        Ok(MeshState { nodes, apps, problems, urls, survival })
     }
 
     async fn find_calls(&self) -> Result<CallReport> {

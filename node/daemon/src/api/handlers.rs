@@ -32,6 +32,7 @@ use wattle_node_storage::state::{Database, StoreArtifactError};
 use wattle_node_stores::admin::StoreAdmin;
 
 use super::caller::Caller;
+use crate::alerts::Alerts;
 use crate::artifacts::ArtifactLoader;
 use crate::bundles::Bundles;
 use crate::calls::CallRouter;
@@ -39,17 +40,19 @@ use crate::deploy::{ApplyError, Deployer, Signer};
 use crate::exporters::{self, MetricSources};
 use crate::node::Node;
 use crate::outbox::OutboxAdmin;
+use crate::problems::Problems;
 use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
 use crate::secrets::SecretService;
 use crate::snapshot::SnapshotSources;
 use crate::telemetry::Logs;
 
+mod alerts;
 pub(super) mod backup;
 mod bundles;
 mod commands;
 mod config;
-mod describe;
+pub(super) mod describe;
 mod hardening;
 mod history;
 mod lines;
@@ -103,6 +106,8 @@ extractable! {
     questions: Arc<QuestionService>,
     bundles: Arc<Bundles>,
     deployer: Arc<Deployer>,
+    alerts: Arc<Alerts>,
+    problems: Arc<Problems>,
     sources: Arc<MetricSources>,
     running: Arc<Running>,
     logs: Arc<Logs>,
@@ -165,6 +170,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/metrics", get(metrics_page))
         .route("/v1/leave", post(leave))
         .merge(more)
+        .merge(alerts::routes())
         .merge(bundles::routes())
         .merge(messages::routes())
         .merge(secrets::routes())

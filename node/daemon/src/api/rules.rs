@@ -76,7 +76,7 @@ impl<'a> RouteRule<'a> {
             | ("GET", ["apps", _, "record"] | ["history" | "secrets", ..])
             | ("GET", ["publishers", _, "uses"] | ["operators", _, "records"])
             | ("GET", ["sites"] | ["sites", "values" | "hardening"] | ["sites", _, "machines"])
-            | ("GET", ["outbox"] | ["outbox", "holders"]) => Self::keyless(Viewer),
+            | ("GET", ["problems"] | ["outbox"] | ["outbox", "holders"]) => Self::keyless(Viewer),
 
             // Data and messages.
             ("GET", ["outbox", "parked"]) => Self::everywhere(Viewer),
@@ -89,6 +89,7 @@ impl<'a> RouteRule<'a> {
             }
             // A subject belongs to no app.
             ("POST", ["messages"]) => Self::everywhere(Admin),
+            ("POST", ["alerts", _, "test"]) => Self::everywhere(Admin),
             ("POST", ["backup"]) => Self { network: Owner, socket: Some(Operator) },
             // Each question has a rule of its own, which the answering node checks.
             ("POST", ["questions"] | ["questions", "all"]) => Self::keyless(Operator),
@@ -107,6 +108,8 @@ impl<'a> RouteRule<'a> {
             | ("PUT" | "DELETE", ["publishers", _]) => Self::keyless(Deployer),
             ("PATCH", ["sites"])
             | ("POST", ["sites", "check"] | ["sites", "hardening", "check"])
+            | ("GET", ["alerts"])
+            | ("PUT" | "DELETE", ["alerts", _] | ["silences", ..])
             | ("PUT" | "DELETE", ["offline-sites", _]) => Self::keyless(Admin),
             ("POST", ["operators"]) => Self::keyless(Needs::Invitation),
             ("GET" | "POST", ["papers"]) | ("GET", ["papers", _]) => Self::keyless(Owner),
@@ -183,6 +186,7 @@ mod tests {
             ("HEAD", "/v1/metrics"),
             ("GET", "/metrics"),
             ("GET", "/v1/survive"),
+            ("GET", "/v1/problems"),
         ];
         let deploying = [
             ("GET", "/v1/logs"),
@@ -207,6 +211,10 @@ mod tests {
             ("POST", "/v1/leave"),
             ("POST", "/v1/messages"),
             ("PUT", "/v1/offline-sites/ship"),
+            ("GET", "/v1/alerts"),
+            ("PUT", "/v1/alerts/chat"),
+            ("POST", "/v1/alerts/chat/test"),
+            ("PUT", "/v1/silences/site-silent/north"),
             ("GET", "/v1/calls/bank/vault"),
             ("POST", "/v1/outbox/parked/bank/books/retry"),
             ("DELETE", "/v1/outbox/waiting/bank/books"),

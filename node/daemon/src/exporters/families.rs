@@ -1,6 +1,7 @@
 //! The metrics of a node: one list for `wattle metrics`, Prometheus and collectors.
 
 mod followers;
+mod problems;
 mod replicas;
 mod sites;
 mod traffic;
@@ -13,7 +14,7 @@ use std::time::SystemTime;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot, Traffic};
-use wattle_node_api::FollowerInfo;
+use wattle_node_api::{FollowerInfo, ProblemInfo};
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::system::resident_memory;
@@ -24,6 +25,7 @@ use wattle_runtime::{LatencyHistogram, Measures};
 use self::replicas::ReplicaSample;
 use self::sites::SiteSample;
 use crate::calls::{CallAuthorizer, Repeats};
+use crate::problems::Problems;
 use crate::providers::ProviderHost;
 use crate::snapshot::SnapshotSources;
 use crate::telemetry::Telemetry;
@@ -32,6 +34,7 @@ use crate::telemetry::Telemetry;
 pub(crate) struct MetricSources {
     pub(crate) state: Arc<NodeState>,
     pub(crate) snapshots: SnapshotSources,
+    pub(crate) problems: Arc<Problems>,
     pub(crate) running: Arc<Running>,
     pub(crate) known_damage: Arc<KnownDamage>,
     pub(crate) repeats: Arc<Repeats>,
@@ -100,6 +103,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         exported: exported.map(|(signal, counts)| (*signal, counts.read())).collect(),
         components: components.collect(),
         sites: sources.snapshots.read(sites::samples),
+        problems: sources.problems.list().unwrap_or_default().problems,
         replicas: replicas::samples(&sources.providers, sources.state.published().closed_sites()),
         followers: sources.followers.describe_active(),
     }
@@ -151,6 +155,7 @@ struct Counted {
     exported: Vec<(&'static str, (u64, u64))>,
     components: Vec<Component>,
     sites: Vec<SiteSample>,
+    problems: Vec<ProblemInfo>,
     replicas: Vec<ReplicaSample>,
     followers: Vec<FollowerInfo>,
 }
@@ -201,6 +206,7 @@ impl Counted {
         all.extend(exported(&self.exported));
         all.extend(measured(&self.components));
         all.extend(sites::families(&self.sites));
+        all.push(problems::family(&self.problems));
         all.extend(replicas::families(&self.replicas));
         all.extend(followers::families(&self.followers));
         all
@@ -405,6 +411,7 @@ pub(super) mod tests {
             exported: vec![("traces", (5, 6))],
             components: vec![Component { id, since: SystemTime::now(), running: 1, measures }],
             sites: Vec::new(),
+            problems: Vec::new(),
             replicas: Vec::new(),
             followers: Vec::new(),
         }

@@ -16,10 +16,12 @@ use wattle_node_stores::followers;
 use wattle_node_stores::replicas;
 
 use super::Node;
+use crate::alerts;
 use crate::calls::messenger;
 use crate::closing::DrainReporter;
 use crate::outcomes::OutcomeSampler;
 use crate::prefetch::{self, Prefetcher};
+use crate::problems::ConditionReporter;
 use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
 use crate::scheduler::{self, Scheduler};
 use crate::secrets::fetch_site_secrets;
@@ -129,6 +131,16 @@ impl Node {
             messenger: messenger.clone(),
         };
         tasks.spawn(reporter.run(stop.clone()));
+        let conditions = ConditionReporter {
+            state: self.state.clone(),
+            followers: self.sources.followers.clone(),
+            data_dir: self.data_dir.clone(),
+            mesh: mesh.clone(),
+        };
+        tasks.spawn(conditions.run(stop.clone()));
+        let problems = self.problems.clone();
+        tasks.spawn(problems.clone().run(stop.clone()));
+        tasks.spawn(alerts::run(self.alerts.clone(), problems, mesh.clone(), stop.clone()));
         let bundles = self.bundles.clone();
         tasks.spawn_blocking(move || bundles.resume());
         let host = TimerHost {

@@ -10,6 +10,7 @@ use wattle_mesh_core::deployment::Deployment;
 use wattle_mesh_core::health::{
     AppHealth, FindingLevel, HealthFinding, HealthObserver, ServiceState, SiteHealth,
 };
+use wattle_mesh_core::problems::{MeshFacts, ProblemKind, Survey};
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::{
@@ -35,9 +36,29 @@ impl MeshSnapshot<'_> {
         self.add_gaps(&mut health, deployment, app);
         if self.desired.is_in_closed_site() {
             let text = "this machine's site is closed, and takes no new work";
-            health.add(None, HealthFinding::new(FindingLevel::Info, text));
+            health.add(None, HealthFinding::remark(text));
         }
         health
+    }
+
+    /// The problems of all apps, and those that `facts` show.
+    pub fn survey(&self, mut facts: MeshFacts) -> Survey {
+        let now = WallClock::default().now().0;
+        let own = self.view.node(self.me).map(|node| &node.cell);
+        for exchange in self.exchanges.iter().filter(|one| one.overdue(now).is_some()) {
+            let other = if own == Some(&exchange.site) { &exchange.via } else { &exchange.site };
+            if !self.desired.closed_sites().contains(other) {
+                facts.overdue.insert(other.clone());
+            }
+        }
+        self.with_deployment(|deployment| {
+            let apps = deployment.apps().iter();
+            Survey::of(
+                &facts,
+                deployment,
+                apps.map(|app| (&app.name, self.assess(deployment, app))),
+            )
+        })
     }
 
     /// Forks come from the records. No replica announces one, so it holds up no update, upgrade or drain.
@@ -55,7 +76,9 @@ impl MeshSnapshot<'_> {
                 app.name,
                 instance.site_flag()
             );
-            health.add(instance.site.as_ref(), HealthFinding::new(FindingLevel::Warning, text));
+            let finding =
+                HealthFinding::new(FindingLevel::Warning, ProblemKind::TwoHistories, text);
+            health.add(instance.site.as_ref(), finding.of_part(store));
         }
     }
 
@@ -73,7 +96,9 @@ impl MeshSnapshot<'_> {
                 title.as_ref().unwrap_or(&site.value),
                 published_text(lost)
             );
-            health.add(Some(&site), HealthFinding::new(FindingLevel::Warning, text));
+            let finding =
+                HealthFinding::new(FindingLevel::Warning, ProblemKind::LostMessages, text);
+            health.add(Some(&site), finding.on_node(node.id));
         }
     }
 
@@ -85,8 +110,12 @@ impl MeshSnapshot<'_> {
         site.last_contact = exchange.and_then(OfflineSiteInfo::last_word).map(UnixMillis);
         let overdue = exchange.and_then(|one| one.overdue(WallClock::default().now().0));
         let delivered = exchange.and_then(OfflineSiteInfo::delivered);
-        site.findings.extend(overdue.map(|text| HealthFinding::new(FindingLevel::Warning, text)));
-        site.findings.extend(delivered.map(|text| HealthFinding::new(FindingLevel::Info, text)));
+        site.findings.extend(
+            overdue.map(|text| {
+                HealthFinding::new(FindingLevel::Warning, ProblemKind::SiteOverdue, text)
+            }),
+        );
+        site.findings.extend(delivered.map(HealthFinding::remark));
     }
 
     pub(super) fn health<'a>(
@@ -143,9 +172,10 @@ pub(super) fn failed_update(outcome: &Outcome) -> Option<HealthFinding> {
         Outcome::Stopped(failure) => ("the update has stopped", failure),
         Outcome::UnderWay | Outcome::Done => return None,
     };
-    Some(HealthFinding::new(FindingLevel::Warning, text).with_error(&failure.why))
+    let finding = HealthFinding::new(FindingLevel::Warning, ProblemKind::UpdateFailed, text);
+    Some(finding.with_error(&failure.why).shared())
 }
 
-fn note(HealthFinding { level, text, error }: &HealthFinding) -> HealthNote {
+fn note(HealthFinding { level, text, error, .. }: &HealthFinding) -> HealthNote {
     HealthNote { text: text.clone(), error: error.clone(), is_remark: *level == FindingLevel::Info }
 }

@@ -269,6 +269,7 @@ mod tests {
         let node = NodeView {
             backlog: Default::default(),
             failing_handlers: Default::default(),
+            conditions: Default::default(),
             last_contact: None,
             id: NodeId::from_bytes([1; 32]),
             name: None,

@@ -7,6 +7,7 @@ use std::slice;
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::{App, Hlc, RolloutUnit, SiteRecord as _, SiteValues};
 use wattle_mesh_core::health::{FindingLevel, HealthFinding};
+use wattle_mesh_core::problems::ProblemKind::{MissingValue, UpdateFailed, UpdateStuck};
 use wattle_mesh_core::rollout::{NextSwitch, SiteUpdate, SitesPhase, UnitNode, UnitStatus};
 use wattle_mesh_core::roster::SiteTitles;
 use wattle_mesh_core::sites::SiteSupply;
@@ -124,23 +125,26 @@ pub(crate) fn site_findings(
             let state = report.at(nodes.iter().map(|node| (node.id, &node.about.labels)));
             let Some(state) = state.filter(|state| *state != SiteUpdate::Done) else { continue };
             let finding = match state.reason() {
-                Some(why) => HealthFinding::new(FindingLevel::Warning, state.to_string())
-                    .with_error(names.in_text(why)),
-                None if matches!(state, SiteUpdate::LostValues(_))
-                    || state.next_switch().is_some_and(NextSwitch::needs_attention) =>
-                {
-                    HealthFinding::new(FindingLevel::Warning, state.to_string())
+                Some(why) => {
+                    HealthFinding::new(FindingLevel::Warning, UpdateFailed, state.to_string())
+                        .with_error(names.in_text(why))
+                }
+                None if matches!(state, SiteUpdate::LostValues(_)) => {
+                    HealthFinding::new(FindingLevel::Warning, MissingValue, state.to_string())
+                }
+                None if state.next_switch().is_some_and(NextSwitch::needs_attention) => {
+                    HealthFinding::new(FindingLevel::Warning, UpdateStuck, state.to_string())
                 }
                 None if matches!(state, SiteUpdate::LacksValues(_)) => {
-                    HealthFinding::new(FindingLevel::Waiting, state.to_string())
+                    HealthFinding::new(FindingLevel::Waiting, MissingValue, state.to_string())
                 }
                 None => match report.failed_values(site).filter(|_| label == CellName::LABEL) {
                     Some(why) => {
                         let text = format!("{state}; its last values were rolled back");
-                        HealthFinding::new(FindingLevel::Warning, text)
+                        HealthFinding::new(FindingLevel::Warning, UpdateFailed, text)
                             .with_error(names.in_text(&why))
                     }
-                    None => HealthFinding::new(FindingLevel::Info, state.to_string()),
+                    None => HealthFinding::remark(state.to_string()),
                 },
             };
             findings.insert((label.to_owned(), site.to_owned()), finding);

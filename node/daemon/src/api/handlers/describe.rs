@@ -39,7 +39,7 @@ use crate::snapshot::{MeshSnapshot, SnapshotSources};
 use crate::timers::{LastRun, last_runs};
 use crate::updates::{NodeNamer, describe_sites, placed, progress};
 
-pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
+pub(crate) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let mesh = state.mesh()?;
     let now = WallClock::default().now();
     let certificate = |node| describe_certificate(mesh, node, now);
@@ -207,6 +207,7 @@ pub(super) fn describe(
         metered_link: node.has_metered_link,
         slow_link: node.has_slow_link,
         damaged: damaged.map(|(store, _)| store.clone()).collect(),
+        conditions: node.conditions.names().map(Into::into).collect(),
         sees: node.sees.as_deref().map(seen).unwrap_or_default(),
         rtt_micros: node.rtt.and_then(|rtt| u64::try_from(rtt.as_micros()).ok()),
         addresses: node.addresses.iter().map(ToString::to_string).collect(),

@@ -121,6 +121,7 @@ fn absent(
         metered_link: false,
         slow_link: false,
         damaged: Vec::new(),
+        conditions: Vec::new(),
         sees: BTreeMap::new(),
         rtt_micros: None,
         addresses: Vec::new(),

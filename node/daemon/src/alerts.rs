@@ -1,0 +1,209 @@
+//! Sends alerts to the webhooks of this node's site, as [`wattle_mesh_core::alerts`] describes.
+//!
+//! Each webhook has a [`Channel`] with this node's copy of its ledger, and a task of its own ([`sender`]), so a slow one
+//! delays no other. Neighbours copy the ledger by [`exchange`].
+
+mod channel;
+mod exchange;
+mod sender;
+mod webhook;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use wattle_contracts::id::{LocalName, NodeId};
+use wattle_contracts::record::{AlertDestination, AlertSilence};
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::alerts::{self, Silences};
+use wattle_mesh_net::{Mesh, RecordSnapshot, WallClock};
+use wattle_node_api::{AlertsReply, DeliveryInfo, DestinationInfo};
+use wattle_node_base::change_error::ChangeError;
+use wattle_node_base::state::NodeState;
+use wattle_node_storage::audit::Audit;
+
+use self::channel::Channel;
+pub(crate) use self::sender::run;
+use self::webhook::Webhook;
+use crate::secrets::Secrets;
+
+/// The destinations and silences of the mesh, and the channels to those of this node's site.
+pub(crate) struct Alerts {
+    state: Arc<NodeState>,
+    keys: Secrets,
+    audit: Arc<Audit>,
+    /// The folder of the ledgers.
+    folder: PathBuf,
+    known: Mutex<Known>,
+}
+
+/// The admins' records about alerts.
+#[derive(Default)]
+pub(crate) struct Declared {
+    pub(crate) destinations: BTreeMap<LocalName, AlertDestination>,
+    pub(crate) silences: Silences,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The records from which the other fields were derived.
+    records: Weak<RecordSnapshot>,
+    declared: Arc<Declared>,
+    channels: Vec<Arc<Channel>>,
+}
+
+impl Alerts {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        keys: Secrets,
+        audit: Arc<Audit>,
+        folder: PathBuf,
+    ) -> Self {
+        Self { state, keys, audit, folder, known: Mutex::default() }
+    }
+
+    /// The present destinations and silences.
+    pub(crate) fn declared(&self) -> Arc<Declared> {
+        self.with_known(|known| Arc::clone(&known.declared))
+    }
+
+    /// The channels to the destinations of this node's site.
+    pub(crate) fn channels(&self) -> Vec<Arc<Channel>> {
+        self.with_known(|known| known.channels.clone())
+    }
+
+    /// The destinations that are known not to get their alerts, each with the time of the first failed request.
+    pub(crate) fn failing(&self) -> BTreeMap<LocalName, Option<UnixMillis>> {
+        let mut failing = BTreeMap::new();
+        let desired = self.state.desired();
+        for (name, destination) in &self.declared().destinations {
+            if desired.closed_sites().contains(&destination.site) {
+                failing.insert(name.clone(), None);
+            }
+        }
+
+        let Some(mesh) = self.state.mesh() else { return failing };
+        for channel in self.channels() {
+            let since = channel.lock().ledger.failure().map(|failure| failure.since);
+            // An upgrade's trial ends by itself.
+            let has_no_sender = !mesh.view().alive().any(|node| channel.admits(mesh, node.id));
+            if since.is_some() || has_no_sender {
+                failing.insert(channel.name.clone(), since);
+            }
+        }
+        failing
+    }
+
+    /// The destinations and silences, for the API.
+    pub(crate) fn describe(&self, mesh: &Mesh) -> AlertsReply {
+        let (view, rights) = (mesh.view(), mesh.rights());
+        let site = self.state.cell();
+        let neighbours = || view.nodes.values().filter(|node| node.cell == site);
+
+        let delivery = |channel: &Arc<Channel>| {
+            let sender = alerts::sender(&site, self.live_holders(mesh, channel));
+            let excluded = neighbours().map(|node| node.id).filter(|id| !channel.admits(mesh, *id));
+            let excluded = excluded.collect();
+            let copy = channel.lock();
+            DeliveryInfo {
+                sender,
+                firing: copy.ledger.notifier().firing().count(),
+                waiting: copy.ledger.notifier().waiting(),
+                error: copy.ledger.failure().map(|failure| failure.why.clone()),
+                excluded,
+            }
+        };
+        let (declared, channels) = (self.declared(), self.channels());
+        let desired = self.state.desired();
+        let info = |(name, destination): (&LocalName, &AlertDestination)| DestinationInfo {
+            name: name.clone(),
+            format: destination.format.to_string(),
+            site: destination.site.clone(),
+            site_name: desired.site_titles().of(&destination.site).to_string(),
+            delivery: channels.iter().find(|channel| channel.name == *name).map(delivery),
+        };
+
+        let silences = declared.silences.active(WallClock::default().now());
+        AlertsReply {
+            destinations: declared.destinations.iter().map(info).collect(),
+            silences: silences.map(|(id, until)| (id.to_string(), until.0)).collect(),
+            recipients: neighbours()
+                .filter(|node| node.is_self || rights.is_at(node.id, &site))
+                .map(|node| node.id)
+                .collect(),
+            names: neighbours().filter_map(|node| Some((node.id, node.name.clone()?))).collect(),
+            site: site.clone(),
+        }
+    }
+
+    /// Sends a test to the destination `name` from this node, and waits for the response.
+    pub(crate) async fn test(&self, mesh: &Mesh, name: &LocalName) -> Result<(), ChangeError> {
+        let Some(channel) = self.channels().into_iter().find(|channel| channel.name == *name)
+        else {
+            let declared = self.declared();
+            let destination = declared.destinations.get(name).ok_or_else(|| not_there(name))?;
+            let site = self.state.desired().site_titles().of(&destination.site);
+            return Err(ChangeError::Unknown(format!(
+                "only the nodes of {site} have the URL of `{name}`: run the command there"
+            )));
+        };
+
+        let sent = async {
+            let webhook = Webhook::new(channel.url(&self.keys)?)?;
+            webhook.post(&channel.format_with(mesh, |formatter| formatter.test())).await
+        };
+        let failed =
+            |why| ChangeError::Unknown(format!("the test has not reached `{name}`: {why}"));
+        sent.await.map_err(failed)
+    }
+
+    /// The live nodes that can send to `channel`.
+    fn live_holders(&self, mesh: &Mesh, channel: &Channel) -> Vec<NodeId> {
+        let view = mesh.view();
+        let near = view.alive().filter(|node| node.cell == channel.destination.site);
+        near.map(|node| node.id)
+            .filter(|node| self.state.reads_0_4(*node) && channel.admits(mesh, *node))
+            .collect()
+    }
+
+    fn with_known<T>(&self, read: impl FnOnce(&Known) -> T) -> T {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(records) = self.state.mesh().map(Mesh::records)
+            && !known.records.ptr_eq(&Arc::downgrade(&records))
+        {
+            self.follow(&mut known, &records);
+        }
+        read(&known)
+    }
+
+    /// Opens the channels of new destinations, and closes those of removed ones.
+    fn follow(&self, known: &mut Known, records: &Arc<RecordSnapshot>) {
+        let silences = records.iter().filter_map(AlertSilence::of);
+        let declared = Declared {
+            destinations: records.iter().filter_map(AlertDestination::of).collect(),
+            silences: silences.filter_map(|(id, it)| Some((id.parse().ok()?, it.until))).collect(),
+        };
+
+        known.channels.retain(|channel| {
+            let stays = declared.destinations.get(&channel.name) == Some(&channel.destination);
+            if !stays {
+                channel.removed.cancel();
+            }
+            stays
+        });
+        let site = self.state.cell();
+        for (name, destination) in declared.destinations.iter().filter(|(_, it)| it.site == site) {
+            if known.channels.iter().all(|channel| channel.name != *name) {
+                let channel = Channel::open(&self.folder, name.clone(), destination.clone());
+                known.channels.push(Arc::new(channel));
+            }
+        }
+        known.declared = Arc::new(declared);
+        known.records = Arc::downgrade(records);
+    }
+}
+
+/// The error for a name that no destination has.
+pub(crate) fn not_there(name: &LocalName) -> ChangeError {
+    ChangeError::NotThere(format!("there is no webhook `{name}`; see: wattle alert ls"))
+}
