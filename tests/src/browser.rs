@@ -94,6 +94,14 @@ impl Browser {
         answer["result"]["value"].clone()
     }
 
+    /// Presses a key, such as `Enter`, for the element that has the focus.
+    pub async fn press(&mut self, key: &str) {
+        let text = if key == "Enter" { "\r" } else { key };
+        let down = json!({ "type": "keyDown", "key": key, "text": text });
+        self.ask("Input.dispatchKeyEvent", down).await;
+        self.ask("Input.dispatchKeyEvent", json!({ "type": "keyUp", "key": key })).await;
+    }
+
     /// Waits until an expression in the page has this value.
     pub async fn shows(&mut self, expression: &str, expected: impl Into<Value>) {
         let expected = expected.into();
@@ -110,10 +118,10 @@ impl Browser {
         self.shows("document.querySelectorAll('.map .node').length", 200).await;
     }
 
-    /// Reloads the dashboard with a fake mesh of an office and 100 shops.
+    /// Reloads the dashboard with a fake mesh of an office and 1,000 shops.
     pub async fn pretend_many_sites(&mut self) {
         self.reload_with(include_str!("browser/many_sites.js")).await;
-        self.shows("document.querySelectorAll('.sites tbody tr').length", 100).await;
+        self.shows("document.querySelector('.choices')?.lastChild.textContent", "All 1,001").await;
     }
 
     async fn reload_with(&mut self, script: &str) {

@@ -8,6 +8,8 @@ mod call_table;
 mod files;
 mod guard;
 mod merge_patch;
+mod problems;
+mod rollouts;
 mod server;
 mod sites;
 mod source;
@@ -15,8 +17,9 @@ mod summary;
 mod verdict;
 mod watcher;
 
+pub(crate) use rollouts::is_unfinished;
 pub(crate) use server::PageServer;
-pub(crate) use source::{CallReport, MeshSource, MeshState, SourceError};
+pub(crate) use source::{CallReport, MeshSource, MeshState, SiteTopic, SourceError};
 
 /// The summary that the dashboard receives for `state`.
 #[cfg(test)]

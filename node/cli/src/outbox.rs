@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::record::StoreSite;
 use wattle_node_api::{
     Covered, MessageChange, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange,
     OutboxChangeRequest, OutboxGap, OutboxGroup, OutboxReply, PARKED_QUESTION, ParkedChange,
@@ -259,7 +260,17 @@ impl Change {
     }
 }
 
-async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
+/// The queues at `site` and those that wait for it, by node, with the nodes that have not answered.
+pub(crate) async fn of_site(args: &NodeArgs, site: &StoreSite) -> Result<serde_json::Value> {
+    let holders = OutboxScope::at(site).holders(args, false).await?;
+    let (nodes, unanswered) = list(&holders, args).await?;
+    Ok(serde_json::json!({ "nodes": nodes, "unanswered": unanswered }))
+}
+
+async fn list<'a>(
+    holders: &'a OutboxHolders,
+    args: &NodeArgs,
+) -> Result<(BTreeMap<NodeId, OutboxReply>, Vec<UnansweredHolder<'a>>)> {
     let question = (&holders.any_target(args).await?, OUTBOX_QUESTION, LIST_TIMEOUT);
     let (mut all, mut unanswered) = holders.ask(args, &holders.others(), question, |_| ()).await?;
     if holders.selected.contains_key(&holders.me) {
@@ -269,6 +280,11 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
     for (node, reply) in &mut all {
         reply.groups.retain(|group| is_selected(holders.queues_at(*node), group.site.as_ref()));
     }
+    Ok((all, unanswered))
+}
+
+async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
+    let (all, unanswered) = list(holders, args).await?;
 
     // The counts are status, which needs no key, so any node's response is a result.
     let outcome = if all.is_empty() { holders.check_allowed(&unanswered).await } else { Ok(()) };

@@ -2,6 +2,7 @@
 
 mod browser;
 mod node_source;
+mod site_details;
 
 use std::net::Ipv4Addr;
 use std::pin::pin;
@@ -20,7 +21,7 @@ use crate::dashboard::PageServer;
 
 /// Open the dashboard in a browser.
 ///
-/// The dashboard shows machines, apps, calls, logs and messages live, and the commands that change them. This command
+/// The dashboard shows problems, sites, machines, apps, logs and messages live, and the commands that change them. This command
 /// serves it on the loopback address only, until Ctrl-C.
 #[derive(Args)]
 pub(super) struct Ui {

@@ -1,6 +1,6 @@
 //! `wattle mesh upgrade`.
 
-mod describe;
+pub(crate) mod describe;
 mod progress;
 mod window;
 

@@ -60,6 +60,11 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
             let frame = browser.value(FRAME).await.as_f64().context("there was no frame")?;
             let what = "the dashboard of 200 nodes and 1,000 components, from frame to frame";
             report.print(what, format!("p99 {frame:.0} ms"));
+
+            browser.pretend_many_sites().await;
+            let shown = browser.value(PAINTED).await.as_f64().context("nothing was painted")?;
+            let what = "the browser's part in showing 1,000 sites";
+            report.print(what, format!("{shown:.0} ms"));
         }
         browser.close().await;
     }

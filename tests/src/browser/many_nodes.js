@@ -5,13 +5,16 @@
   const numbers = (count) => [...Array(count).keys()];
   const id = (number) => `node${number}`;
   const node = (number) => [id(number), { name: `shop-${number}`, cell: `site-${number % 5}`, seen: number ? "direct" : "here" }];
+  const site = (number) => [`site-${number}`, { name: `site-${number}`, contact: "connected", state: "serving", machines: [] }];
   const component = (number) => ({ wanted: 1, running: [id(number % 200)], digest: "sha256:0", publisher: "p", calls: number });
   const parts = (app) => Object.fromEntries(numbers(10).map((part) => [`part${part}`, component(app * 10 + part)]));
   const summary = {
     mesh: "mesh",
     here: id(0),
     flags: [],
-    verdict: { level: "good", sentence: "All 100 apps serve. Any one machine may fail.", notices: [] },
+    verdict: { level: "good", sentence: "All 100 apps serve." },
+    problems: {},
+    sites: Object.fromEntries(numbers(5).map(site)),
     nodes: Object.fromEntries(numbers(200).map(node)),
     apps: Object.fromEntries(numbers(100).map((app) => [`app${app}`, { components: parts(app) }])),
     calls: Object.fromEntries(numbers(40).map((from) => [id(from), { [id(from + 5)]: { total: 1, rate: 5 } }])),

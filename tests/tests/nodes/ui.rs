@@ -1,6 +1,6 @@
 //! The dashboard (`wattle ui`), in a browser.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use wattle_tests::browser::{self, Browser};
 use wattle_tests::http::get;
 use wattle_tests::manifest::ManifestText;
@@ -16,6 +16,26 @@ const MANIFEST: &str = r#"app = "bad"
 wasm = "misbehave.wasm"
 on = { name = "far" }
 "#;
+
+const SHOP: &str = r#"app = "shop"
+
+[component.counter]
+wasm = "counter.wasm"
+on = { cell = "north" }
+per = "cell"
+config = { bucket = "visits" }
+uses = ["counts"]
+
+[provider.counts]
+contract = "wasi:keyvalue"
+on = { cell = "north" }
+per = "cell"
+history = { on = { cell = "hq" } }
+"#;
+
+/// Whether no foreign text became an element, and nothing is wider than the screen.
+const IS_SOUND: &str = "document.querySelectorAll('img, script:not([src])').length === 0 \
+                        && document.documentElement.scrollWidth <= screen.width";
 
 /// Runs a script if it is interpreted as markup.
 const MARKUP: &str = "<img src=x onerror=document.body.remove()>";
@@ -85,9 +105,7 @@ async fn look(link: &str, page: &str, near: &str) {
         let is_shown =
             format!("document.querySelector('{shown}')?.textContent.includes({})", json!(expected));
         browser.shows(&is_shown, true).await;
-        // Nothing of it became an element, and nothing is wider than the screen.
-        browser.shows("document.querySelectorAll('img, script:not([src])').length", 0).await;
-        browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
+        browser.shows(IS_SOUND, true).await;
     }
     // The call from one node to the other.
     browser.value(&format!("location.hash = {}", json!(node))).await;
@@ -130,25 +148,137 @@ async fn the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_large_
     browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
     browser.picture("200-nodes").await;
 
-    // Many sites are a list, with the troubled ones first.
-    browser.pretend_many_sites().await;
-    browser.shows(&count(".map, img"), 0).await;
-    let rows = "[...document.querySelectorAll('.sites tbody tr')].slice(0, 5)\
-                .map((row) => `${row.cells[0].textContent} ${row.querySelector('.state').lastChild.data}`)";
-    let warning = |site: &str| format!("{site} serving, with a warning");
-    let first = json!([
-        "shop-87 failing",
-        "shop-42 no contact",
-        warning("shop-9"),
-        warning("shop-63"),
-        "hq (here) serving"
-    ]);
-    browser.shows(rows, first).await;
-    browser.picture("100-sites").await;
-    browser.look(360, "dark").await;
-    browser.value("location.hash = '#/?filter=no contact'").await;
-    browser.shows(rows, json!(["shop-42 no contact"])).await;
-    browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
+    look_at_many_sites(&mut browser).await;
     browser.close().await;
     ui.stop().await;
+}
+
+async fn look_at_many_sites(browser: &mut Browser) {
+    browser.pretend_many_sites().await;
+    let worst_first = json!([
+        "chain/till fails at shop-87",
+        "no contact with shop-901 and 99 more like it",
+        format!("chain has a failed update at {MARKUP}"),
+    ]);
+    browser.shows(&texts("h1 + p + .problems .sentence"), worst_first).await;
+    let copied = "document.querySelector('.problems button').dataset.copy";
+    browser.shows(copied, "wattle status chain --site 'line=a; b' --data '/a b'").await;
+    let rollout =
+        json!(["1 site: München", "100 sites: shop-901", "shop-1", "\"0 2 * * *\" for 3h"]);
+    let firsts = format!("{}.map((text) => text.split(',')[0])", texts(".rollout dd"));
+    browser.shows(&firsts, rollout).await;
+    browser.shows("document.body.textContent.includes('a raw error')", false).await;
+    browser.picture("1000-sites").await;
+
+    browser.look(390, "dark").await;
+    browser.shows(IS_SOUND, true).await;
+    let targets = "[...document.querySelectorAll('button, input, nav a, .links a')]";
+    browser.shows(&format!("{targets}.every((one) => one.offsetHeight >= 44)"), true).await;
+
+    browser.value("location.hash = '#/sites'").await;
+    let first = format!("{}.slice(0, 3)", texts(".sites tbody th"));
+    browser.shows(&first, json!(["shop-87", "shop-901", "shop-902"])).await;
+    browser.shows(IS_SOUND, true).await;
+
+    // The error is on the site's page, folded.
+    browser.value("location.hash = '#/sites/shop-87'").await;
+    let error = json!([format!("a raw error: {MARKUP}")]);
+    browser.shows(&texts("[aria-label=Apps] details:not([open]) code"), error).await;
+    browser.shows(IS_SOUND, true).await;
+
+    for (words, kind, found) in [
+        ("munchen", "Sites", "München"),
+        ("till-2 shop-1000", "Machines", "till-2 (shop-1000)"),
+        ("chain", "Apps", "chain"),
+        ("app-failing", "Problems", "chain/till fails at shop-87"),
+    ] {
+        browser.value(&format!("location.hash = '#/search?q={words}'")).await;
+        let results = texts(&format!("[aria-label={kind}] :is(tbody th, .sentence)"));
+        browser.shows(&results, json!([found])).await;
+        browser.shows(IS_SOUND, true).await;
+    }
+}
+
+#[tokio::test]
+async fn a_site_has_a_page_and_only_that_page_asks_over_its_metered_line() {
+    let test = "a_site_has_a_page_and_only_that_page_asks_over_its_metered_line";
+    if !requirement::programs(test, &[browser::PROGRAM]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").args(["--name", "office"]);
+    let till = mesh.node("till").label("cell", "north").args(["--name", "till", "--metered"]);
+    let [office, mut till] = Up::start_all([office, till]).await;
+    meet(&[&office, &till], PATIENCE).await;
+    let manifest = ManifestText::new(SHOP).write(&mesh, "app.toml").await;
+    office
+        .verb(["site", "set", "north", &format!("greeting={MARKUP}"), "--allow-unknown"])
+        .await
+        .ok();
+    office.run(&manifest, "shop/counter", &till).await;
+
+    let (mut ui, mut browser) = (Ui::start(&office), Browser::start().await);
+    browser.look(390, "light").await;
+    browser.open(&ui.link().await).await;
+    browser.shows(&texts("h1.good"), json!(["The app shop serves."])).await;
+    let is_about_site = |url: &String| url.contains("/site/");
+    assert!(!browser.requests().iter().any(is_about_site));
+
+    // To the site's page by keyboard alone.
+    for key in ["/", "n", "o", "r"] {
+        browser.press(key).await;
+    }
+    browser
+        .shows(
+            "location.hash + ' ' + document.querySelector('main a')?.hash",
+            "#/search?q=nor #/sites/north",
+        )
+        .await;
+    browser.press("Enter").await;
+    browser.press("Enter").await;
+    browser.shows("location.hash", "#/sites/north").await;
+
+    let has = |section: &str, text: &str| {
+        format!(
+            "document.querySelector('[aria-label={section}]')?.textContent.includes({})",
+            json!(text)
+        )
+    };
+    for (section, text) in [
+        ("Apps", "serving"),
+        ("Machines", env!("CARGO_PKG_VERSION")),
+        ("Values", MARKUP),
+        ("Stores", "shop/counts"),
+        ("Stores", "on office; trial restore passed"),
+        ("Backlog", "No message waits there"),
+        ("Timeline", "Version 1 of shop was declared"),
+        ("Timeline", "Audit log: admitted till"),
+    ] {
+        browser.shows(&has(section, text), true).await;
+    }
+    browser.shows(IS_SOUND, true).await;
+    assert!(browser.requests().iter().any(is_about_site));
+    browser.picture("site").await;
+
+    till.kill();
+    browser.shows(&has("Timeline", "Began: no contact with"), true).await;
+    browser.value("location.hash = '#/'").await;
+    browser.shows(&texts("h1.unknown"), json!(["No contact with north."])).await;
+    browser.shows(&texts(".problems .sentence"), json!(["no contact with north"])).await;
+
+    office.verb(["alert", "silence", "site-silent/north", "--until", "2100-01-01"]).await.ok();
+    browser.shows(&texts("h1.silenced ~ .problems .state"), json!(["–silenced"])).await;
+
+    till.restart().await;
+    browser.shows("document.querySelectorAll('h1.good').length", 1).await;
+    browser.close().await;
+    ui.stop().await;
+}
+
+/// An expression for the texts of the elements that `selector` matches.
+fn texts(selector: &str) -> String {
+    format!(
+        "[...document.querySelectorAll({})].map((one) => one.textContent)",
+        Value::from(selector)
+    )
 }

@@ -47,7 +47,13 @@ page_files! {
     "views/node.js" JAVASCRIPT,
     "views/nodes.js" JAVASCRIPT,
     "views/overview.js" JAVASCRIPT,
+    "views/problems.js" JAVASCRIPT,
+    "views/rollouts.js" JAVASCRIPT,
+    "views/search.js" JAVASCRIPT,
+    "views/site.js" JAVASCRIPT,
     "views/sites.js" JAVASCRIPT,
+    "views/stores.js" JAVASCRIPT,
+    "views/timeline.js" JAVASCRIPT,
 }
 
 /// The file at `path`, which has no leading slash. An empty path means `index.html`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -17,16 +17,17 @@ use http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
-use wattle_contracts::id::AppName;
+use wattle_contracts::id::{AppName, ComponentId};
 
 use super::files::{self, PageFile};
 use super::guard::Guard;
 use super::merge_patch::difference;
-use super::source::{MeshSource, SourceError};
+use super::sites::site_of;
+use super::source::{MeshSource, SiteTopic, SourceError, in_time};
 use super::watcher::Watcher;
 
 /// Maximum number of connections; further ones wait. A browser opens six per server.
@@ -44,7 +45,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
                                        require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The read-only API paths that the dashboard may query.
-const QUESTIONS: &[&str] = &["/v1/links", "/v1/outbox", "/v1/outbox/parked"];
+const QUESTIONS: &[&str] = &["/v1/links", "/v1/outbox", "/v1/outbox/parked", "/v1/sites"];
 
 /// The prefix of the path of an app's history, which the dashboard may query too.
 const APP_HISTORY: &str = "/v1/history/app/";
@@ -127,6 +128,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/logs", get(logs_here))
         .route("/logs/{app}", get(logs))
         .route("/audit", get(audit))
+        .route("/site/{topic}", get(site))
         .route("/v1/{*path}", get(ask))
         .layer(from_fn_with_state(Arc::clone(&shared), check_session));
     Router::new()
@@ -220,16 +222,30 @@ async fn audit(State(shared): State<Arc<Shared>>) -> Response {
     answer(shared.source.audit().await)
 }
 
+/// The query of a request about a site. Its key may be any text, such as `..`, so it is not part of the path.
+#[derive(Deserialize)]
+struct SiteQuery {
+    key: String,
+}
+
+async fn site(
+    State(shared): State<Arc<Shared>>,
+    Path(topic): Path<SiteTopic>,
+    Query(SiteQuery { key }): Query<SiteQuery>,
+) -> Response {
+    answer(in_time(shared.source.site(site_of(&key), topic)).await)
+}
+
 async fn ask(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     let path = uri.path();
     let is_app = |name: &str| name.parse::<AppName>().is_ok();
     if QUESTIONS.contains(&path) || path.strip_prefix(APP_HISTORY).is_some_and(is_app) {
-        answer(shared.source.ask(path).await)
-    } else if let Some(app) = uri.query().and_then(|query| query.strip_prefix("app="))
+        answer(in_time(shared.source.ask(path)).await)
+    } else if let Some(store) = uri.query().and_then(|query| query.strip_prefix("store="))
         && path == "/v1/stores"
-        && is_app(app)
+        && store.parse::<ComponentId>().is_ok()
     {
-        answer(shared.source.ask(&format!("{path}?app={app}")).await)
+        answer(in_time(shared.source.ask(&format!("{path}?store={store}"))).await)
     } else {
         not_found()
     }

@@ -6,15 +6,22 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::HttpRoute;
+use wattle_mesh_core::problems::{Condition, Conditions};
 use wattle_node_api::{
     AppInfo, ComponentInfo, MemberStatus, NodeInfo, ProviderInfo, Reachability, Reached, TimerInfo,
 };
+use wattle_node_local::data_dir::{Release, release};
 use wattle_node_local::timestamp::rfc3339;
 
 use super::call_table::{CallTable, Traffic};
-use super::sites::{CellSummary, HealthSummary, cells, homes, is_sited};
+use super::problems::{ProblemSummary, problems};
+use super::rollouts::{Rollout, is_unfinished};
+use super::sites::{HealthSummary, Sites, homes, sites};
 use super::source::MeshState;
 use super::verdict::{Called, Verdict, called};
+
+/// The first release whose nodes announce a lack of disk space.
+const ANNOUNCES_DISK: Release = (0, 4);
 
 /// The whole mesh as the dashboard draws it. `page/types.d.ts` has the same types for the scripts.
 #[derive(Serialize)]
@@ -27,10 +34,10 @@ pub(super) struct Summary<'a> {
     /// The reason why the summary is outdated, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     stale: Option<&'a str>,
-    /// Whether there are several cells, or an app has sites.
-    #[serde(skip_serializing_if = "is_false")]
-    sited: bool,
-    cells: BTreeMap<&'a str, CellSummary>,
+    problems: BTreeMap<&'a str, ProblemSummary<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<Rollout<'a>>,
+    sites: Sites,
     nodes: BTreeMap<NodeId, NodeSummary<'a>>,
     apps: BTreeMap<&'a str, AppSummary<'a>>,
     calls: &'a BTreeMap<NodeId, BTreeMap<NodeId, Traffic>>,
@@ -62,8 +69,15 @@ struct NodeSummary<'a> {
     memory: Option<String>,
     #[serde(skip_serializing_if = "is_zero")]
     busy: u32,
+    /// `ok`, `low` or `full`, if that is known. Nodes announce no number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disk: Option<&'static str>,
+    /// The expiry of its certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<u64>,
+    /// Whether that should have been renewed.
+    #[serde(skip_serializing_if = "is_false")]
+    late: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     sees: BTreeMap<NodeId, &'a Reachability>,
 }
@@ -77,9 +91,9 @@ struct AppSummary<'a> {
     providers: BTreeMap<&'a str, ProviderSummary<'a>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     timers: BTreeMap<&'a str, TimerSummary<'a>>,
-    /// The state of its update, unless that is complete.
+    /// Its update, unless that is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
-    update: Option<String>,
+    update: Option<Rollout<'a>>,
     /// Its URLs on the queried node.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     urls: &'a [String],
@@ -182,37 +196,33 @@ impl<'a> Summary<'a> {
         let nodes = &state.nodes.nodes;
         let called = called(nodes);
         let reached = Reached::of(nodes);
-        let (cells, mut homes) = (cells(state), homes(state));
+        let mut homes = homes(state);
         let summarize = |node: &'a NodeInfo| {
             let data = homes.remove(&node.id).unwrap_or_default();
-            let cell = state.nodes.site_title(&node.cell);
-            (node.id, NodeSummary { data, cell, ..summarize(node, &called, &reached) })
+            (node.id, NodeSummary { data, ..summarize(node, &called, &reached) })
         };
+        let app = |app: &'a AppInfo| (app.name.as_str(), AppSummary::new(app, state, calls));
+
+        let sites = sites(state, &state.nodes.facts());
+        let upgrade = state.upgrade.as_ref().and_then(Rollout::of_upgrade);
         Self {
             mesh: &state.nodes.mesh,
             here: nodes.iter().find(|node| node.is_self).map(|node| node.id),
-            verdict: Verdict::of(state, &called, &cells),
+            verdict: Verdict::of(state, &called, &sites, upgrade.as_ref()),
             flags,
             stale,
-            sited: is_sited(state, &cells),
-            cells,
+            problems: problems(&state.problems, &sites),
+            upgrade,
+            sites,
             nodes: nodes.iter().map(summarize).collect(),
-            apps: state
-                .apps
-                .apps
-                .iter()
-                .map(|app| {
-                    let urls = state.urls.get(&app.name).map(Vec::as_slice).unwrap_or_default();
-                    (app.name.as_str(), AppSummary::new(app, urls, calls))
-                })
-                .collect(),
+            apps: state.apps.apps.iter().map(app).collect(),
             calls: calls.between(),
         }
     }
 }
 
 fn summarize<'a>(node: &'a NodeInfo, called: &Called, reached: &Reached<'a>) -> NodeSummary<'a> {
-    let certificate = node.certificate.as_ref().filter(|certificate| certificate.late);
+    let certificate = node.certificate.as_ref();
     let memory = (node.memory_bytes > 0).then(|| format!("{} MiB", node.memory_bytes >> 20));
     NodeSummary {
         name: called.get(&node.id).cloned().unwrap_or_default(),
@@ -224,13 +234,34 @@ fn summarize<'a>(node: &'a NodeInfo, called: &Called, reached: &Reached<'a>) -> 
         data: Vec::new(),
         version: &node.version,
         http: node.http.as_deref(),
-        address: node.addresses.first().map(String::as_str),
+        address: address(node),
         rtt: node.rtt_micros.filter(|_| !node.is_self).map(round_trip),
         memory,
         busy: node.busy,
+        disk: disk(node),
         until: certificate.map(|certificate| certificate.until),
+        late: certificate.is_some_and(|certificate| certificate.late || certificate.expired),
         sees: reached.missed_by(node),
     }
+}
+
+/// The first address of `node`, preferably one at which other machines can reach it.
+fn address(node: &NodeInfo) -> Option<&str> {
+    let is_loopback = |at: &&String| at.starts_with("/ip4/127.") || at.starts_with("/ip6/::1/");
+    node.addresses.iter().min_by_key(is_loopback).map(String::as_str)
+}
+
+/// The state of the disk of `node`. Silence means enough space only if the node could say otherwise.
+fn disk(node: &NodeInfo) -> Option<&'static str> {
+    let conditions = Conditions::named(node.conditions.iter().map(String::as_str));
+    if conditions.contains(Condition::DiskFull) {
+        return Some("full");
+    }
+    if conditions.contains(Condition::DiskLow) {
+        return Some("low");
+    }
+    let is_up = node.is_self || node.status == MemberStatus::Alive;
+    (is_up && release(&node.version)? >= ANNOUNCES_DISK).then_some("ok")
 }
 
 /// The reachability of `node` from the responding node, in the words that nodes use for it.
@@ -264,7 +295,10 @@ fn text(labels: &Labels) -> String {
 }
 
 impl<'a> AppSummary<'a> {
-    fn new(app: &'a AppInfo, urls: &'a [String], calls: &'a CallTable) -> Self {
+    fn new(app: &'a AppInfo, state: &'a MeshState, calls: &'a CallTable) -> Self {
+        let urls = state.urls.get(&app.name).map(Vec::as_slice).unwrap_or_default();
+        let update = app.update.as_ref().filter(|update| is_unfinished(update));
+        let policy = state.policies.get(&app.name);
         let is_other = |route: &&HttpRoute| urls.is_empty() || route.host.is_some();
         let route = |route: &HttpRoute| {
             format!("{}{}", route.host.as_deref().unwrap_or_default(), route.path)
@@ -276,7 +310,7 @@ impl<'a> AppSummary<'a> {
         Self {
             health: app.health.as_ref().map(HealthSummary::new),
             components: components.collect(),
-            update: app.update.as_ref().filter(|one| !one.is_done()).map(|one| one.titled()),
+            update: update.map(|update| Rollout::of_update(update, policy, &state.nodes.nodes)),
             providers: app
                 .providers
                 .iter()

@@ -1,24 +1,25 @@
-//! The health of the mesh in one short sentence, which is the dashboard's headline, and the notices below it.
+//! The dashboard's headline: one short sentence about the worst that the node reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use wattle_contracts::id::{AppName, NodeId};
 use wattle_mesh_core::health::list;
-use wattle_node_api::{AppHealthInfo, HealthState, NodeInfo};
+use wattle_mesh_core::problems::ProblemKind;
+use wattle_node_api::{AppHealthInfo, HealthState, NodeInfo, ProblemInfo};
 
-use super::sites::{CellSummary, is_sited};
+use super::rollouts::Rollout;
+use super::sites::{Contact, Sites, key_of_health, key_of_problem};
 use super::source::MeshState;
+use crate::output::counted;
 
-/// Maximum number of notices shown; the rest are counted.
-const MAX_NOTICES: usize = 20;
+/// Maximum number of sites that the headline names; more are counted.
+const MAX_NAMED: usize = 3;
 
 /// The display names of nodes. A name that is not unique is followed by the cell, or else by the short id.
 pub(super) type Called = BTreeMap<NodeId, String>;
 
-type Cells<'a> = BTreeMap<&'a str, CellSummary>;
-
-/// The headline and the notices below it.
+/// The headline, and the remarks below it.
 #[derive(Debug, Serialize)]
 pub(super) struct Verdict {
     level: Level,
@@ -29,33 +30,26 @@ pub(super) struct Verdict {
     /// The notes about which nothing needs to be done.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     remarks: BTreeSet<String>,
-    notices: Vec<Notice>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    more: Option<usize>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// The colour of the headline, worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Level {
-    /// No action is needed.
-    Good,
-    /// No app fails, but something is wrong or has not started.
-    Attention,
-    /// No app is known to fail, but the state of a site is unknown.
-    Unknown,
-    /// At least one app fails.
+    /// An app fails, or there is another critical problem.
     Bad,
+    /// Nothing is known to fail, but the state of a site is unknown, or the problems are.
+    Unknown,
+    /// There is a warning, or something has not started.
+    Attention,
+    /// All problems are silenced.
+    Silenced,
+    /// The node has listed its problems, and there are none.
+    Good,
 }
 
-/// One thing that needs an operator.
-#[derive(Debug, Serialize)]
-struct Notice {
-    text: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    app: Option<AppName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<NodeId>,
-}
+/// A part of the headline.
+type Clause = (Level, String);
 
 /// Computes the display names of nodes.
 pub(super) fn called(nodes: &[NodeInfo]) -> Called {
@@ -78,72 +72,139 @@ pub(super) fn called(nodes: &[NodeInfo]) -> Called {
 }
 
 impl Verdict {
-    pub(super) fn of(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Self {
-        let mut notices = notices(state, called, cells);
-        let more = notices.len().checked_sub(MAX_NOTICES).filter(|more| *more > 0);
-        notices.truncate(MAX_NOTICES);
-        let apps =
-            state.apps.apps.iter().map(|app| Some((app.name.as_str(), app.health.as_ref()?)));
-        let (level, sentence) = match apps.collect::<Option<Vec<_>>>() {
-            Some(apps) => headline(&apps),
-            None => (Level::Unknown, "This node is too old to report the health of apps.".into()),
-        };
-        let level =
-            if level == Level::Good && !notices.is_empty() { Level::Attention } else { level };
+    pub(super) fn of(
+        state: &MeshState,
+        called: &Called,
+        sites: &Sites,
+        upgrade: Option<&Rollout<'_>>,
+    ) -> Self {
+        let (level, sentence) = headline(state, sites, upgrade);
+
         let notes = state.apps.apps.iter().flat_map(|app| &app.health).flat_map(|one| &one.notes);
-        let remarks = notes.filter(|note| note.is_remark).map(ToString::to_string).collect();
+        let mut remarks: BTreeSet<String> =
+            notes.filter(|note| note.is_remark).map(|note| note.text.clone()).collect();
+        remarks.extend(state.nodes.partial_note().map(str::to_owned));
+        remarks.extend(state.problems_unread.clone());
+        // With sites, their table shows which ones are starting.
+        remarks.extend(state.apps.compiling.iter().filter(|_| sites.len() == 1).map(|one| {
+            let name = called.get(&one.node).cloned().unwrap_or_else(|| one.node.short());
+            format!("{name} is compiling {}", one.component)
+        }));
+
         let survival = state.survival.clone().filter(|_| !state.apps.apps.is_empty());
-        Self { level, sentence, survival, remarks, notices, more }
+        Self { level, sentence, survival, remarks }
     }
 }
 
-/// The sentence about the apps in the worst state.
-fn headline(apps: &[(&str, &AppHealthInfo)]) -> (Level, String) {
-    let level = |health: &AppHealthInfo| match health.state {
-        HealthState::Failing => Level::Bad,
-        HealthState::NoContact => Level::Unknown,
-        _ if health.needs_attention => Level::Attention,
-        _ => Level::Good,
+fn headline(state: &MeshState, sites: &Sites, upgrade: Option<&Rollout<'_>>) -> Clause {
+    let (due, silenced): (Vec<&ProblemInfo>, Vec<_>) =
+        state.present_problems().partition(|problem| problem.needs_action());
+    let is_other_critical = |problem: &&&ProblemInfo| {
+        problem.is_critical() && problem.kind != ProblemKind::SiteSilent.name()
     };
-    let at = |wanted| apps.iter().filter(|(_, health)| level(health) == wanted).collect::<Vec<_>>();
-    let levels = [Level::Bad, Level::Unknown, Level::Attention, Level::Good];
-    let Some((level, worst)) =
-        levels.into_iter().map(|l| (l, at(l))).find(|(_, all)| !all.is_empty())
-    else {
-        return (Level::Good, "No app is declared yet.".into());
-    };
-    let names = list(&worst.iter().map(|(name, _)| *name).collect::<Vec<_>>());
-    let sentence = match (worst.as_slice(), level) {
-        ([(name, health)], _) => format!("The app {name} {}.", health.summary),
-        (_, Level::Bad) => format!("The apps {names} fail."),
-        (_, Level::Unknown) => {
-            let sites = worst.iter().flat_map(|(_, health)| &health.sites);
-            let silent = sites.filter(|site| site.state == HealthState::NoContact);
-            let silent: BTreeSet<String> = silent.map(|site| site.title()).collect();
-            format!("No contact with {}.", list(&Vec::from_iter(silent)))
+    let critical = due.iter().filter(is_other_critical).count();
+
+    let bad = failures(state, sites)
+        .or_else(|| (critical > 0).then(|| needing_action(critical, "critical problem")));
+    let unread = state.problems_unread.as_ref().map(|_| "the problems can't be read".to_owned());
+    let has_stopped = upgrade.is_some_and(Rollout::has_stopped);
+    let clauses = [
+        (Level::Bad, bad),
+        (Level::Unknown, silence(sites, &silenced)),
+        (Level::Unknown, unread),
+        (Level::Attention, has_stopped.then(|| "the upgrade of Wattle has stopped".to_owned())),
+    ];
+    let (levels, texts): (Vec<Level>, Vec<String>) =
+        clauses.into_iter().filter_map(|(level, text)| Some((level, text?))).unzip();
+
+    let (level, mut text) = match levels.first() {
+        Some(worst) => (*worst, texts.join("; ")),
+        None if !due.is_empty() => (Level::Attention, needing_action(due.len(), "problem")),
+        None if !silenced.is_empty() => {
+            let silenced = counted(silenced.len() as u64, "silenced problem");
+            (Level::Silenced, format!("nothing needs action, apart from {silenced}"))
         }
-        (_, Level::Attention) => format!("The apps {names} need attention."),
-        (all, Level::Good) => format!("All {} apps serve.", all.len()),
+        None => without_problems(state),
     };
-    (level, sentence)
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    (level, text + ".")
 }
 
-/// The problems that need an operator, and then the compilations, unless the table of sites has those.
-fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice> {
-    let problems = state.problems.iter().filter(|problem| problem.needs_action());
-    let problems = problems.map(|problem| Notice {
-        text: format!("{}: {}", problem.text, problem.advice),
-        app: problem.app.clone(),
-        node: problem.node,
-    });
+fn needing_action(count: usize, what: &str) -> String {
+    format!("{} need{} action", counted(count as u64, what), if count == 1 { "s" } else { "" })
+}
 
-    let has_table = is_sited(state, cells);
-    let compiling = state.apps.compiling.iter().filter(|_| !has_table).map(|one| {
-        let name = called.get(&one.node).cloned().unwrap_or_else(|| one.node.short());
-        let text = format!("{name} is compiling {}", one.component);
-        Notice { text, app: Some(one.component.app.clone()), node: None }
-    });
-    problems.chain(compiling).collect()
+/// The apps that are known to fail, and where. A silence hides no failure.
+fn failures(state: &MeshState, sites: &Sites) -> Option<String> {
+    let mut apps = BTreeSet::<&AppName>::new();
+    let mut places = BTreeSet::<String>::new();
+    for app in &state.apps.apps {
+        let Some(health) = app.health.as_ref().filter(|it| it.state == HealthState::Failing) else {
+            continue;
+        };
+        let failing = health.sites.iter().filter(|site| site.state == HealthState::Failing);
+        apps.insert(&app.name);
+        places.extend(failing.filter_map(key_of_health));
+    }
+    for problem in state.present_problems() {
+        let key = key_of_problem(problem);
+        let site = key.as_ref().and_then(|key| sites.get(key));
+        if site.is_some_and(|site| site.has_last_failed_by(problem)) {
+            apps.extend(&problem.affects);
+            places.extend(key);
+        }
+    }
+
+    let names: Vec<&str> = apps.into_iter().map(AppName::as_str).collect();
+    let text = match names.as_slice() {
+        [] => return None,
+        [name] => format!("the app {name} fails"),
+        names => format!("the apps {} fail", list(names)),
+    };
+    let is_placed = sites.len() > 1 && !places.is_empty();
+    Some(if is_placed { format!("{text} at {}", named(&places, sites)) } else { text })
+}
+
+/// The sites without contact, except those for which an operator has `silenced` that.
+fn silence(sites: &Sites, silenced: &[&ProblemInfo]) -> Option<String> {
+    let lost = sites.iter().filter(|(_, site)| site.contact == Contact::Lost);
+    let mut keys: BTreeSet<String> = lost.map(|(key, _)| key.clone()).collect();
+    let expected = silenced.iter().filter(|it| it.kind == ProblemKind::SiteSilent.name());
+    for key in expected.copied().filter_map(key_of_problem) {
+        keys.remove(&key);
+    }
+    (!keys.is_empty()).then(|| format!("no contact with {}", named(&keys, sites)))
+}
+
+/// `north and south`, or `120 of 300 sites`.
+fn named(keys: &BTreeSet<String>, sites: &Sites) -> String {
+    if keys.len() > MAX_NAMED {
+        return format!("{} of {} sites", keys.len(), sites.len());
+    }
+    let names = keys.iter().map(|key| sites.get(key).map_or(key, |site| &site.name).as_str());
+    list(&names.collect::<Vec<_>>())
+}
+
+/// An app that starts, or has a warning that may yet pass, is not a problem. It is not green either.
+fn without_problems(state: &MeshState) -> Clause {
+    let apps = state.apps.apps.iter().map(|app| Some((app.name.as_str(), app.health.as_ref()?)));
+    let Some(all) = apps.collect::<Option<Vec<(&str, &AppHealthInfo)>>>() else {
+        return (Level::Unknown, "this node is too old to report the health of apps".into());
+    };
+    let unsettled: Vec<_> = all.iter().copied().filter(|(_, it)| it.needs_attention).collect();
+
+    match (unsettled.as_slice(), all.as_slice()) {
+        ([], []) => (Level::Good, "no app is declared yet".into()),
+        ([], [(name, health)]) => (Level::Good, format!("the app {name} {}", health.summary)),
+        ([], all) => (Level::Good, format!("all {} apps serve", all.len())),
+        ([(name, health)], _) => (Level::Attention, format!("the app {name} {}", health.summary)),
+        (several, _) => {
+            let names: Vec<&str> = several.iter().map(|(name, _)| *name).collect();
+            (Level::Attention, format!("the apps {} need attention", list(&names)))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -190,6 +251,9 @@ pub(super) mod tests {
         let nodes: wattle_node_api::NodesReply = serde_json::from_value(nodes).unwrap();
         MeshState {
             problems: nodes.problems_of_machines(),
+            problems_unread: None,
+            policies: BTreeMap::new(),
+            upgrade: None,
             nodes,
             apps: serde_json::from_value(apps).unwrap(),
             urls: BTreeMap::new(),
@@ -197,46 +261,95 @@ pub(super) mod tests {
         }
     }
 
-    /// The headline about apps that have these states, each at the site of its own name.
-    fn said(states: &[&str]) -> (Level, String) {
-        let health = |(name, state): (&str, &&str)| -> AppHealthInfo {
-            let (needs_attention, state) =
-                (*state != "serving", state.replace("warning", "serving"));
-            let site = json!({
-                "label": "cell", "name": name, "state": state, "needs_attention": needs_attention, "versions": [],
-                "waiting": 0, "parked": 0, "notes": [], "stores": {}, "nodes": [],
-            });
-            let health = json!({
-                "state": state, "needs_attention": needs_attention, "summary": format!("is {state}"), "sites": [site],
-                "notes": [], "waiting": 0, "parked": 0, "unlabelled": [],
-            });
-            serde_json::from_value(health).unwrap()
-        };
-        let all: Vec<_> = ["a", "b", "c"].into_iter().zip(states).map(health).collect();
-        headline(&["a", "b", "c"].into_iter().zip(&all).collect::<Vec<_>>())
+    /// An office, and the app `chain` in this state at the site `north`, whose only node has this status.
+    fn chain(status: &str, app_state: &str) -> MeshState {
+        let mut till = node(2, "till", status);
+        till["cell"] = json!("north");
+        let mut state = state(&[node(1, "office", "alive"), till], &[("chain", vec![], vec![])]);
+
+        let needs_attention = !["serving", "offline"].contains(&app_state);
+        let site = json!({
+            "label": "cell", "name": "north", "state": app_state, "needs_attention": needs_attention, "versions": [],
+            "waiting": 0, "parked": 0, "notes": [], "stores": {}, "nodes": [id(2)],
+        });
+        let health = json!({
+            "state": app_state, "needs_attention": needs_attention, "summary": format!("is {app_state}"),
+            "sites": [site], "notes": [], "waiting": 0, "parked": 0, "unlabelled": [],
+        });
+        state.apps.apps[0].health = serde_json::from_value(health).unwrap();
+        state
+    }
+
+    /// Adds a problem at `north`, with these `changes` of its fields.
+    fn with(mut state: MeshState, kind: &str, changes: &Value) -> MeshState {
+        let mut problem = json!({
+            "id": format!("{kind}/north"), "kind": kind, "severity": "critical", "affects": ["chain"],
+            "site": { "label": "cell", "value": "north" }, "text": "", "advice": "",
+        });
+        problem.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        state.problems.push(serde_json::from_value(problem).unwrap());
+        state
+    }
+
+    /// The level and the sentence of the headline, and the state of `north`.
+    fn said(state: &MeshState) -> [Value; 3] {
+        let summary = crate::dashboard::summary_of(state);
+        let verdict = &summary["verdict"];
+        [&verdict["level"], &verdict["sentence"], &summary["sites"]["north"]["state"]]
+            .map(Value::clone)
     }
 
     #[test]
-    fn the_headline_is_about_the_apps_in_the_worst_state() {
-        for (states, level, sentence) in [
-            (&[][..], Level::Good, "No app is declared yet."),
-            (&["serving", "serving"], Level::Good, "All 2 apps serve."),
-            (&["serving", "starting"], Level::Attention, "The app b is starting."),
-            (&["warning", "waiting"], Level::Attention, "The apps a and b need attention."),
-            (&["no-contact", "warning", "no-contact"], Level::Unknown, "No contact with a and c."),
-            (&["no-contact", "failing"], Level::Bad, "The app b is failing."),
-            (&["failing", "failing", "serving"], Level::Bad, "The apps a and b fail."),
-        ] {
-            assert_eq!(said(states), (level, sentence.into()));
-        }
+    fn a_site_that_is_known_to_fail_is_red_and_in_the_headline_online_or_not() {
+        let fails = ["bad", "The app chain fails at north.", "failing"];
+        let silenced = json!({ "silenced_until": 9 });
+        assert_eq!(said(&with(chain("alive", "failing"), "app-failing", &silenced)), fails);
+        let carried = json!({ "severity": "warning" });
+        assert_eq!(said(&with(chain("offline", "offline"), "app-failing", &carried)), fails);
+
+        let silent = || chain("unreachable", "no-contact");
+        assert_eq!(said(&silent()), ["unknown", "No contact with north.", "no-contact"]);
+        assert_eq!(
+            said(&with(silent(), "app-failing", &json!({}))),
+            ["bad", "The app chain fails at north; no contact with north.", "failing"]
+        );
+    }
+
+    #[test]
+    fn the_headline_is_green_only_if_the_problems_were_read_and_there_are_none() {
+        let fine = || chain("alive", "serving");
+        let green = ["good", "The app chain is serving.", "serving"];
+        assert_eq!(said(&fine()), green);
+        assert_eq!(said(&with(fine(), "app-failing", &json!({ "end": 9 }))), green);
+
+        let unread = MeshState { problems_unread: Some("too old".into()), ..fine() };
+        assert_eq!(said(&unread), ["unknown", "The problems can't be read.", "serving"]);
+        assert_eq!(
+            said(&with(fine(), "low-disk", &json!({ "affects": [] }))),
+            ["bad", "1 critical problem needs action.", "critical"]
+        );
+        assert_eq!(
+            said(&with(fine(), "app-failing", &json!({ "severity": "warning" }))),
+            ["attention", "1 problem needs action.", "warning"]
+        );
+        assert_eq!(
+            said(&chain("alive", "starting")),
+            ["attention", "The app chain is starting.", "starting"]
+        );
+
+        let mut closed_for_holidays = chain("unreachable", "no-contact");
+        closed_for_holidays.problems[0].silenced_until = Some(9);
+        assert_eq!(
+            said(&closed_for_holidays),
+            ["silenced", "Nothing needs action, apart from 1 silenced problem.", "no-contact"]
+        );
     }
 
     #[test]
     fn a_node_that_reports_no_health_is_never_green() {
         let basket = component("shop/basket", 1, &[id(1)], &json!({}));
         let state = state(&[node(1, "a", "alive")], &[("shop", vec![basket], vec![])]);
-        let verdict = Verdict::of(&state, &called(&state.nodes.nodes), &Cells::new());
-        assert_eq!(verdict.level, Level::Unknown);
+        assert_eq!(said(&state)[0], "unknown");
     }
 
     #[test]
@@ -248,9 +361,7 @@ pub(super) mod tests {
             node
         };
         let state = state(&[node(1, "a", "alive"), lost(2, "b", 3), lost(3, "c", 2)], &[]);
-        let notices = notices(&state, &called(&state.nodes.nodes), &Cells::new());
-        let mut said: Vec<&str> =
-            notices.iter().filter_map(|it| it.text.split(": ").next()).collect();
+        let mut said: Vec<&str> = state.problems.iter().map(|it| it.text.as_str()).collect();
         said.sort_unstable();
         assert_eq!(said, ["b at main can't be reached", "c at main can't be reached"]);
     }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::id::NodeId;
 
 use super::call_table::CallTable;
-use super::source::{MeshSource, MeshState, SourceError};
+use super::source::{MeshSource, MeshState, SourceError, in_time};
 use super::summary::{Summary, hold_still};
 
 /// Polling intervals of the mesh's state, and of the call counters, for which all nodes are queried.
@@ -19,6 +19,9 @@ const CALLS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a query is at least this multiple of its duration, which is long in a large mesh.
 const PAUSE_FACTOR: u32 = 10;
+
+/// Maximum pause, so that one slow response does not delay the news of a failure.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Maintains the summary that is sent to the dashboard.
 pub(super) struct Watcher {
@@ -49,7 +52,7 @@ impl Watcher {
         }
     }
 
-    /// Subscribes to the summary, which is `null` until the node's first response.
+    /// Subscribes to the summary, which is `null` until the node has responded.
     pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Value>> {
         let summary = self.summary.subscribe();
         self.wanted.notify_waiters();
@@ -63,8 +66,14 @@ impl Watcher {
 
     async fn watch_state(&self) {
         loop {
+            if self.summary.receiver_count() == 0 {
+                // The next browser must not be shown the state of hours ago, not even for a moment.
+                self.change(|known| (known.state, known.stale) = (None, None));
+                self.subscriber().await;
+            }
+
             let begun = Instant::now();
-            let state = self.source.state().await;
+            let state = in_time(self.source.state()).await;
             self.change(|known| match state {
                 Ok(mut state) => {
                     if let Some(last) = &known.state {
@@ -74,24 +83,28 @@ impl Watcher {
                 }
                 Err(SourceError { why, .. }) => known.stale = Some(why),
             });
-            self.pause(STATE_INTERVAL, begun.elapsed()).await;
+            sleep(pause(STATE_INTERVAL, begun.elapsed())).await;
         }
     }
 
     async fn watch_calls(&self) {
+        let mut took = Duration::ZERO;
         loop {
+            // The pause comes first, so that a browser which has just opened gets the state without competition.
+            self.subscriber().await;
+            sleep(pause(CALLS_INTERVAL, took)).await;
+
             let begun = Instant::now();
             // If this fails, so does the query of the state, which reports the reason.
-            if let Ok(report) = self.source.calls().await {
+            if let Ok(report) = in_time(self.source.calls()).await {
                 self.change(|known| known.calls.update(Instant::now(), report));
             }
-            self.pause(CALLS_INTERVAL, begun.elapsed()).await;
+            took = begun.elapsed();
         }
     }
 
-    /// Waits for the next poll, and until there is a subscriber.
-    async fn pause(&self, interval: Duration, took: Duration) {
-        sleep(interval.max(took.saturating_mul(PAUSE_FACTOR))).await;
+    /// Waits until there is a subscriber.
+    async fn subscriber(&self) {
         loop {
             let wanted = self.wanted.notified();
             if self.summary.receiver_count() > 0 {
@@ -124,4 +137,9 @@ impl Watcher {
             is_new
         });
     }
+}
+
+/// The time until the next poll, if the last one `took` this long.
+fn pause(interval: Duration, took: Duration) -> Duration {
+    took.saturating_mul(PAUSE_FACTOR).clamp(interval, MAX_PAUSE)
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wattle_contracts::id::{CellName, ComponentId, NodeId, OperatorKey};
 use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::record::StoreSite;
 use wattle_node_api::{
     Client, ClientError, Covered, Names, NodesReply, OperatorsReply, OutboxHolder, published_text,
 };
@@ -64,6 +65,11 @@ pub(super) struct UnansweredHolder<'a> {
 }
 
 impl OutboxScope {
+    /// The scope of `--site`.
+    pub(super) fn at(site: &StoreSite) -> Self {
+        Self { site: SiteArgs::at(site), on: None, here: false }
+    }
+
     /// Whether no flag narrows it.
     pub(super) fn is_whole_mesh(&self) -> bool {
         self.site.named().is_none() && self.on.is_none() && !self.here

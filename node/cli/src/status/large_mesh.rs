@@ -191,7 +191,16 @@ fn dashboard(snapshot: &MeshSnapshot<'_>) -> Value {
     let (nodes, apps) = replies(snapshot);
     let survival = Some(survival(snapshot).summary);
     let problems = snapshot.survey(nodes.facts()).problems().into_iter().map(Into::into).collect();
-    through_json(&summary_of(&MeshState { nodes, apps, problems, urls: BTreeMap::new(), survival }))
+    through_json(&summary_of(&MeshState {
+        nodes,
+        apps,
+        problems,
+        problems_unread: None,
+        policies: BTreeMap::new(),
+        upgrade: None,
+        urls: BTreeMap::new(),
+        survival,
+    }))
 }
 
 #[test]
@@ -233,18 +242,19 @@ fn a_hundred_sites_fit_on_one_screen_with_the_troubled_ones_first() {
         let verdict = &summary["verdict"];
         assert_eq!(verdict["sentence"], "The app chain fails at shop-2; no contact with shop-1.");
         assert_eq!(verdict["level"], "bad");
-        let notices = verdict["notices"].as_array().unwrap().iter();
-        let causes: Vec<_> = notices
-            .filter_map(|notice| Some(notice["text"].as_str()?.split_once(": ")?.0))
-            .collect();
+        let problems = summary["problems"].as_object().unwrap().values();
+        let mut causes: Vec<_> = problems.filter_map(|problem| problem["text"].as_str()).collect();
+        causes.sort_unstable();
         let expected = [
             "no contact with shop-1",
             "till-1 at shop-2 can't be reached, which stops chain",
             "till-2 at shop-3 can't be reached",
         ];
         assert_eq!(causes, expected);
-        let silent = json!({ "state": "no-contact", "attention": true, "since": LAST_CONTACT });
-        assert_eq!(summary["cells"]["shop-1"], silent);
+        let sites = &summary["sites"];
+        let states = ["shop-1", "shop-2", "shop-3", "shop-4"].map(|id| sites[id]["state"].clone());
+        assert_eq!(states, ["no-contact", "failing", "warning", "serving"]);
+        assert_eq!(sites["shop-1"]["since"], LAST_CONTACT);
         assert_eq!(summary["nodes"][node_id("shop-9", 1).to_string()]["name"], "till-1 (shop-9)");
         assert_eq!(
             summary["nodes"][node_id("shop-9", 1).to_string()]["data"],
@@ -255,8 +265,8 @@ fn a_hundred_sites_fit_on_one_screen_with_the_troubled_ones_first() {
 
 #[test]
 #[ignore = "a benchmark: run it in release mode with --nocapture"]
-fn time_of_status_and_dashboard_with_500_sites() {
-    for shops in [50, 500, 2000] {
+fn time_of_status_and_dashboard_with_many_sites() {
+    for shops in [50, 500, 1000, 2000] {
         with_chain(shops, |snapshot| {
             let time = |name: &str, render: &dyn Fn() -> String| {
                 let begun = Instant::now();

@@ -57,6 +57,7 @@ pub(crate) struct FollowerRow {
 }
 
 /// The answers of some nodes about their followers of one store.
+#[derive(Serialize)]
 pub(crate) struct FoundFollowers {
     rows: Vec<FollowerRow>,
     /// The nodes that have not answered, with the reasons.
@@ -172,6 +173,25 @@ impl FoundFollowers {
         asked.extend(office_copy::holders(nodes));
         let query = FollowerQuery { site, action: FollowerAction::Find(moment.0) };
         Self::ask(asker, nodes, &asked, store, query).await
+    }
+
+    /// Lists the histories of `instance` that get changes; `None` if its store declares none.
+    pub(crate) async fn histories(
+        asker: &Asker,
+        nodes: &NodesReply,
+        instance: &StoreInstance,
+    ) -> Result<Option<Self>> {
+        let StoreInstance { store, site } = instance;
+        let app = declared_app(asker.client(), store).await?;
+        let spec = app.as_ref().and_then(|app| app.providers.get(&store.name));
+        if spec.is_some_and(|spec| spec.history().is_none()) {
+            return Ok(None);
+        }
+
+        let query = FollowerQuery { site: site.clone(), action: FollowerAction::List };
+        let mut found = Self::ask(asker, nodes, &keepers(spec, nodes), store, query).await?;
+        found.rows.retain(|row| row.info.kind == Purpose::History && row.info.active);
+        Ok(Some(found))
     }
 
     /// Whether a node has a history of `site`, or has not answered.

@@ -1,6 +1,6 @@
 //! Fetches the dashboard's data from a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +13,17 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::id::{AppName, NodeId};
-use wattle_node_api::{AppInfo, AppsReply, LogLine, MemberStatus, NodesReply, PeerCalls};
+use wattle_contracts::record::{Record, StoreSite, UpdatePolicy};
+use wattle_node_api::{
+    AppInfo, AppRecordReply, AppsReply, Client, LogLine, MemberStatus, NodeInfo, NodesReply,
+    PeerCalls, ProblemsReply, UpgradeReply,
+};
 
-use crate::dashboard::{CallReport, MeshSource, MeshState, SourceError};
+use super::site_details;
+use crate::dashboard::{CallReport, MeshSource, MeshState, SiteTopic, SourceError, is_unfinished};
 use crate::deploy::urls;
 use crate::questions::Asker;
-use crate::status::problems;
-use crate::{NodeArgs, audit, call_stats, logs};
+use crate::{NodeArgs, audit, call_stats, logs, outbox};
 
 /// Timeout for the nodes to report their call counters.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,23 +49,44 @@ impl NodeSource {
 
     async fn find_state(&self) -> Result<MeshState> {
         let client = self.args.client()?;
-        let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let apps: AppsReply = client.get("/v1/apps").await?;
-        // Older nodes don't report it.
-        let survival = client.get::<Value>("/v1/survive").await.ok();
-        let survival = survival.and_then(|said| {
+        let (nodes, apps, problems, survival, upgrade) = tokio::join!(
+            client.get::<NodesReply>("/v1/nodes"),
+            client.get::<AppsReply>("/v1/apps"),
+            client.get::<ProblemsReply>("/v1/problems"),
+            client.get::<Value>("/v1/survive"),
+            client.get::<UpgradeReply>("/v1/upgrade"),
+        );
+        let nodes = nodes?;
+        let apps = apps?;
+
+        // Older nodes report none of the rest.
+        let problems_unread = problems.as_ref().err().map(ToString::to_string);
+        let problems = problems.map_or_else(|_| nodes.problems_of_machines(), |all| all.problems);
+        let survival = survival.ok().and_then(|said| {
             Some(format!("{}.", said.get("summary")?.as_str()?.trim_end_matches('.')))
         });
+        let mut policies = BTreeMap::new();
+        for app in &apps.apps {
+            if app.update.as_ref().is_some_and(is_unfinished)
+                && let Some(policy) = update_policy(&client, &app.name).await
+            {
+                policies.insert(app.name.clone(), policy);
+            }
+        }
+
         let urls = apps.apps.iter().map(|app| (app.name.clone(), urls_of(app, &nodes))).collect();
-        let problems = problems::present(&client, &nodes).await?;
-        Ok(MeshState { nodes, apps, problems, urls, survival })
+        let upgrade = upgrade.ok();
+        Ok(MeshState { nodes, apps, problems, problems_unread, policies, upgrade, urls, survival })
     }
 
     async fn find_calls(&self) -> Result<CallReport> {
         let client = self.args.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let mut apps: AppsReply = client.get("/v1/apps").await?;
-        let asker = Asker::new(&self.args, &nodes)?;
+        let mut asker = Asker::new(&self.args, &nodes)?;
+        let mut asked = without_metered_line(&nodes.nodes);
+        asked.retain(|node| asker.is_in_range(*node));
+        asker.keep_to(&asked, &nodes);
         call_stats::gather(&asker, &mut apps).await?;
         let peers = find_peer_calls(&asker, &nodes, &apps).await?;
         let components = apps.apps.into_iter().flat_map(|app| app.components);
@@ -76,18 +101,59 @@ impl NodeSource {
         Ok(self.args.client()?.get(path).await?)
     }
 
-    async fn find_audit(&self) -> Result<Value> {
+    async fn find_site(&self, site: StoreSite, topic: SiteTopic) -> Result<Value> {
+        match topic {
+            SiteTopic::Stores => {
+                Ok(serde_json::to_value(site_details::stores(&self.args, &site).await?)?)
+            }
+            SiteTopic::Messages => outbox::of_site(&self.args, &site).await,
+            SiteTopic::Audit => {
+                let nodes: NodesReply = self.args.client()?.get("/v1/nodes").await?;
+                self.find_audit(Some(site_details::audit_marks(&nodes, &site))).await
+            }
+        }
+    }
+
+    /// The last entries, or the last of those that contain one of the `marks`.
+    async fn find_audit(&self, marks: Option<Vec<String>>) -> Result<Value> {
         let Some(data) = self.args.data_folder() else {
             bail!(
                 "the audit log can only be read on the node's own machine: wattle access audit query"
             );
         };
-        let read = move || audit::last_entries(&data, LAST_ENTRIES, |_, _| true);
+        let read = move || {
+            audit::last_entries(&data, LAST_ENTRIES, |line, _| {
+                marks.as_ref().is_none_or(|marks| marks.iter().any(|mark| line.contains(mark)))
+            })
+        };
         let (entries, is_whole) = tokio::task::spawn_blocking(read).await??;
         let problem =
             (!is_whole).then_some("This log is not intact: see wattle access audit verify.");
         Ok(json!({ "entries": entries, "problem": problem }))
     }
+}
+
+/// The pilots and the window of the last update of `app`.
+async fn update_policy(client: &Client, app: &AppName) -> Option<UpdatePolicy> {
+    let reply: AppRecordReply = client.get(&format!("/v1/apps/{app}/record")).await.ok()?;
+    let record: Record = reply.record.read().ok()?;
+    Some(record.app()?.update.as_ref()?.policy.clone())
+}
+
+/// The nodes that can be polled all day, because the way to them crosses no metered line.
+fn without_metered_line(nodes: &[NodeInfo]) -> Vec<NodeId> {
+    let metered = nodes.iter().filter(|node| node.metered || node.metered_link);
+    let metered: BTreeSet<_> = metered.map(|node| &node.cell).collect();
+    let Some(own) = nodes.iter().find(|node| node.is_self).map(|node| &node.cell) else {
+        return Vec::new();
+    };
+    let is_free = |node: &&NodeInfo| {
+        if node.cell == *own {
+            return !node.metered;
+        }
+        !metered.contains(own) && !metered.contains(&node.cell)
+    };
+    nodes.iter().filter(is_free).map(|node| node.id).collect()
 }
 
 /// An app's URLs on the connected node, for routes that match any host.
@@ -141,6 +207,10 @@ impl MeshSource for NodeSource {
         self.find_answer(path).map(|answer| answer.map_err(failed)).boxed()
     }
 
+    fn site(&self, site: StoreSite, topic: SiteTopic) -> BoxFuture<'_, Result<Value, SourceError>> {
+        self.find_site(site, topic).map(|details| details.map_err(failed)).boxed()
+    }
+
     fn logs(&self, app: Option<AppName>) -> BoxStream<'static, Result<Value, SourceError>> {
         let args = Arc::clone(&self.args);
         match app {
@@ -152,7 +222,7 @@ impl MeshSource for NodeSource {
     }
 
     fn audit(&self) -> BoxFuture<'_, Result<Value, SourceError>> {
-        self.find_audit().map(|entries| entries.map_err(failed)).boxed()
+        self.find_audit(None).map(|entries| entries.map_err(failed)).boxed()
     }
 }
 
@@ -185,4 +255,36 @@ fn lines_of(args: Arc<NodeArgs>, app: AppName) -> BoxStream<'static, Result<Valu
         }
     });
     lines.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The names of the nodes that are polled from `own`, in a mesh whose ship is metered.
+    fn polled_from(own: &str) -> Vec<String> {
+        let places = [("office", "hq"), ("till", "north"), ("bridge", "ship"), ("galley", "ship")];
+        let node = |(number, (name, cell)): (u8, (&str, &str))| {
+            json!({
+                "id": NodeId::from_bytes([number; 32]), "name": name, "self": name == own, "cell": cell,
+                "metered_link": name == "bridge", "told": false, "ambassador": false, "standing": "alive",
+                "connected": true, "one_way": false, "sees": {}, "addresses": [], "found_by": "", "labels": {},
+                "version": "", "runs": [], "busy": 0, "memory_bytes": 0,
+            })
+        };
+        let nodes: Vec<NodeInfo> =
+            serde_json::from_value((1..).zip(places).map(node).collect()).unwrap();
+        let polled = without_metered_line(&nodes);
+        nodes
+            .into_iter()
+            .filter(|node| polled.contains(&node.id))
+            .filter_map(|it| it.name)
+            .collect()
+    }
+
+    #[test]
+    fn no_counter_is_polled_across_a_metered_line_in_either_direction() {
+        assert_eq!(polled_from("office"), ["office", "till"]);
+        assert_eq!(polled_from("galley"), ["bridge", "galley"]);
+    }
 }

@@ -50,7 +50,7 @@ pub(super) fn summary(reply: &UpgradeReply) -> String {
 }
 
 /// Notes about the nodes and sites that have yet to switch, and can't do so now.
-pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
+pub(crate) fn absentees(reply: &UpgradeReply) -> Vec<String> {
     let upgrade = reply.upgrade.as_ref().filter(|_| failure(reply).is_none());
     let Some(upgrade) = upgrade.map(|it| &it.release) else { return Vec::new() };
 
@@ -130,7 +130,7 @@ pub(super) fn unable_pilot(reply: &UpgradeReply) -> Option<String> {
 }
 
 /// A note about the sites that wait for a time zone, if there are any.
-pub(super) fn missing_zones(reply: &UpgradeReply) -> Option<String> {
+pub(crate) fn missing_zones(reply: &UpgradeReply) -> Option<String> {
     let sites = listed(reply.sites_without_zone.iter().map(|id| site(reply, id)), ", ");
     (!sites.is_empty()).then(|| {
         format!(
@@ -201,7 +201,8 @@ fn heading(reply: &UpgradeReply, declared: &DeclaredUpgrade) -> String {
     text
 }
 
-fn hours(window: &Window) -> String {
+/// The openings of `window`, in words.
+pub(crate) fn hours(window: &Window) -> String {
     let time = |seconds: u64| format_millis(seconds.saturating_mul(1000));
     let latest = window.latest_seconds.map(|latest| format!(", or after {}", time(latest)));
     let pattern = shown(&crontab::from_recorded(&window.cron));
@@ -209,7 +210,7 @@ fn hours(window: &Window) -> String {
 }
 
 /// The nodes that the declared upgrade is for.
-pub(super) fn covered(reply: &UpgradeReply) -> impl Iterator<Item = &NodeUpgrade> {
+pub(crate) fn covered(reply: &UpgradeReply) -> impl Iterator<Item = &NodeUpgrade> {
     let covers = move |node: &&NodeUpgrade| {
         reply.upgrade.as_ref().is_some_and(|upgrade| upgrade.release.covers(&node.cell))
     };
@@ -217,7 +218,7 @@ pub(super) fn covered(reply: &UpgradeReply) -> impl Iterator<Item = &NodeUpgrade
 }
 
 /// A node whose rollback has stopped the declared upgrade at all sites.
-pub(super) fn failure(reply: &UpgradeReply) -> Option<&NodeUpgrade> {
+pub(crate) fn failure(reply: &UpgradeReply) -> Option<&NodeUpgrade> {
     covered(reply).find(|node| {
         node.state == UpgradeState::RolledBack && !reply.stopped_sites.contains(&node.cell)
     })

@@ -31,9 +31,10 @@ export async function begin() {
 /**
  * Queries the node, and returns the JSON response.
  * @param {string} path
+ * @param {AbortSignal} signal
  */
-export async function ask(path) {
-  return (await request(path)).json();
+export async function ask(path, signal) {
+  return (await request(path, signal)).json();
 }
 
 /**
@@ -59,11 +60,11 @@ export async function follow(path, signal, each) {
 
 /**
  * @param {string} path
- * @param {AbortSignal} [signal]
+ * @param {AbortSignal} signal
  */
 async function request(path, signal) {
   const headers = { authorization: `Bearer ${localStorage.getItem(KEY) ?? ""}` };
-  const answer = await fetch(path, { headers, signal: signal ?? null });
+  const answer = await fetch(path, { headers, signal });
   if (!answer.ok) throw await refusal(answer);
   return answer;
 }

@@ -4,18 +4,36 @@ import { h } from "./dom.js";
 
 /** @typedef {import("./types.js").Summary} Summary */
 
+/** A command in the advice of a problem: it follows a colon, a bracket or "run", and ends with its clause. */
+const COMMAND = /(?<=: |\(|\brun )(wattle (?:'[^']*'|\\'|[^;,()'])+?)(?=[;)]| \(|\. |$)/;
+
+/**
+ * The advice of a problem, with a button for each of its commands.
+ * @param {Summary} summary
+ * @param {string} text
+ */
+export function advice(summary, text) {
+  return `To do: ${text}`.split(COMMAND).map((part, at) => {
+    if (at % 2 === 0) return part;
+    const isForNode = !/^wattle (help|up) /.test(part);
+    return h("span", { class: "command" }, copyable([part, ...(isForNode ? summary.flags.map(quoted) : [])].join(" ")));
+  });
+}
+
 /**
  * A list of commands, each with what it does.
  * @param {Summary} summary
  * @param {[string, ...string[]][]} commands what it does, and the words behind `wattle`
  */
 export function commands(summary, commands) {
-  const rows = commands.flatMap(([what, ...words]) => {
-    const line = ["wattle", ...words, ...summary.flags].map(quoted).join(" ");
-    const copy = h("button", { type: "button", "data-copy": line, "aria-label": `Copy: ${line}` }, "Copy");
-    return [h("dt", {}, what), h("dd", {}, h("code", {}, line), copy)];
-  });
+  const rows = commands.flatMap(([what, ...words]) =>
+    [h("dt", {}, what), h("dd", { class: "command" }, copyable(["wattle", ...words, ...summary.flags].map(quoted).join(" ")))]);
   return h("dl", { class: "commands" }, ...rows);
+}
+
+/** @param {string} line */
+function copyable(line) {
+  return [h("code", {}, line), h("button", { type: "button", "data-copy": line, "aria-label": `Copy: ${line}` }, "Copy")];
 }
 
 /**

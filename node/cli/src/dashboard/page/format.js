@@ -4,11 +4,15 @@ import { h } from "./dom.js";
 import { to } from "./routes.js";
 
 /** @typedef {import("./types.js").Summary} Summary */
+/** @typedef {import("./dom.js").Child} Child */
 
 const number = new Intl.NumberFormat("en");
 const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit", second: "2-digit" });
 const shortClock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit" });
 const day = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
+
+/** Compares names as people sort them: shop-9 before shop-10. */
+export const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 /** @param {number | undefined} count */
 export function count(count) {
@@ -48,7 +52,7 @@ export function minute(millis) {
 
 /** @param {number} millis */
 export function age(millis) {
-  const seconds = Math.floor(millis / 1000);
+  const seconds = Math.max(0, Math.floor(millis / 1000));
   if (seconds < 60) return `${seconds} s`;
   if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
   return seconds < 86400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} d`;
@@ -88,6 +92,69 @@ export function nodes(summary, ids) {
   if (ids.length === 0) return ["–"];
   const links = ids.slice(0, FEW).flatMap((id, at) => (at === 0 ? [node(summary, id)] : [", ", node(summary, id)]));
   return ids.length > FEW ? [...links, ` and ${ids.length - FEW} more`] : links;
+}
+
+/**
+ * The name of a site for people.
+ * @param {Summary} summary
+ * @param {string} key
+ */
+export function siteName(summary, key) {
+  return (Object.hasOwn(summary.sites, key) ? summary.sites[key]?.name : undefined) ?? key;
+}
+
+/**
+ * A link to a site.
+ * @param {Summary} summary
+ * @param {string} key
+ * @param {string} [name] for a site that only the roster has
+ */
+export function site(summary, key, name) {
+  if (!name && !Object.hasOwn(summary.sites, key)) return key === "-" ? "no site yet" : key;
+  return h("a", { href: to(["sites", key]) }, name ?? siteName(summary, key));
+}
+
+/**
+ * Those of `parts` that exist, with a separator between them.
+ * @param {Child[]} parts
+ * @param {string | Node} separator
+ */
+export function joined(parts, separator) {
+  const between = () => (separator instanceof Node ? separator.cloneNode(true) : separator);
+  return parts.filter(Boolean).flatMap((part, at) => (at > 0 ? [between(), part] : [part]));
+}
+
+/**
+ * A long text, such as a chain of errors, that is shown on demand.
+ * @param {string} title
+ * @param {string} text
+ */
+export function folded(title, text) {
+  return h("details", { class: "folded" }, h("summary", {}, title), h("code", {}, text));
+}
+
+/**
+ * The reasons for a state, each with its error folded.
+ * @param {import("./types.js").Note[]} [all]
+ */
+export function notes(all = []) {
+  return all.map(({ text, error }) => h("div", {}, h("p", {}, text), error && folded("Error", error)));
+}
+
+/**
+ * The place of a fact that is not known.
+ * @param {string} [what]
+ */
+export function unknown(what) {
+  return h("span", { class: "unknown" }, what ? `unknown: ${what}` : "unknown");
+}
+
+/**
+ * The place of a response that has failed, or has yet to arrive.
+ * @param {import("./types.js").Answer} answer
+ */
+export function pending({ error }) {
+  return error ? h("div", {}, unknown(), folded("Error", error)) : h("p", { class: "quiet" }, "Loading …");
 }
 
 /**

@@ -14,6 +14,9 @@ import { messages } from "./views/messages.js";
 import { node } from "./views/node.js";
 import { nodes } from "./views/nodes.js";
 import { overview } from "./views/overview.js";
+import { search } from "./views/search.js";
+import { site } from "./views/site.js";
+import { sites } from "./views/sites.js";
 
 /** @typedef {import("./types.js").Summary} Summary */
 /** @typedef {import("./types.js").Answer} Answer */
@@ -22,6 +25,9 @@ import { overview } from "./views/overview.js";
 /** Delay before the stream of changes is reopened, in milliseconds. */
 const RETRY = 2000;
 
+/** Interval between two drawings while nothing changes, in milliseconds. It keeps the ages of problems current. */
+const AGES = 10_000;
+
 /** The width in pixels to assume for a tab that loads in the background and has none yet. */
 const NARROWEST = 280;
 
@@ -29,11 +35,13 @@ const NARROWEST = 280;
 /** @type {Record<string, {title: string, all: View, one?: View}>} */
 const VIEWS = {
   "": { title: "Overview", all: overview },
+  sites: { title: "Sites", all: sites, one: site },
   apps: { title: "Apps", all: apps, one: app },
   nodes: { title: "Nodes", all: nodes, one: node },
   logs: { title: "Logs", all: logs, one: logs },
   messages: { title: "Messages", all: messages },
   audit: { title: "Audit log", all: audit },
+  search: { title: "Search", all: search },
 };
 
 const header = element("header");
@@ -46,6 +54,8 @@ let summary;
 let problem;
 /** @type {Map<string, Answer & {at: number, every: number}>} */
 let answers = new Map();
+/** Cancels the queries of the current view. Those about a silent site would otherwise occupy all connections. */
+let queries = new AbortController();
 let isDue = false;
 /** The place that was drawn last, without its query. */
 let drawn = "";
@@ -65,13 +75,17 @@ function draw() {
   const said = problem ?? summary?.stale;
   if (notice.textContent !== (said ?? "")) notice.textContent = said ?? "";
   notice.hidden = !said;
-  update(header, top(place.view));
+  update(header, top(place));
   // Until the node's first response, there is only the error to show.
   if (!summary || !("nodes" in summary)) return;
   const view = (place.names.length > 0 ? found?.one : found?.all) ?? missing;
   const path = to([place.view, ...place.names]);
   const isNew = path !== drawn;
-  if (isNew) answers = new Map();
+  if (isNew) {
+    queries.abort();
+    queries = new AbortController();
+    answers = new Map();
+  }
   const width = Math.max(NARROWEST, Math.floor(main.getBoundingClientRect().width));
   const children = view({ summary, place, width, ask: answer, isStale: Boolean(said) });
   main.classList.toggle("stale", Boolean(said));
@@ -90,7 +104,11 @@ function enter(place) {
   // Not for the first view, where the browser already starts at the top.
   if (drawn === "") return;
   scrollTo(0, 0);
+  // The search box keeps the focus while its results appear.
+  if (place.view === "search") return;
   main.focus({ preventScroll: true });
+  // The box can only be emptied now that it has lost the focus.
+  due();
 }
 
 /**
@@ -108,14 +126,18 @@ function missing() {
   return [h("h1", {}, "Nothing here"), h("p", {}, h("a", { href: "#/" }, "Back to the overview"))];
 }
 
-/** @param {string} view */
-function top(view) {
-  const links = Object.entries(VIEWS).map(([name, { title }]) =>
+/** @param {import("./types.js").Place} place */
+function top({ view, query }) {
+  const links = Object.entries(VIEWS).filter(([name]) => name !== "search").map(([name, { title }]) =>
     h("a", { href: to([name]), "aria-current": name === view && "page" }, title));
   const now = theme.current();
   return [
     h("a", { class: "brand", href: "#/", "aria-label": "Wattle" }, "wattle"),
     h("nav", { "aria-label": "Pages" }, ...links),
+    h("input", {
+      id: "search", type: "search", value: query.get("q") ?? "", placeholder: "Search", autocomplete: "off", spellcheck: "false",
+      "aria-label": "Search sites, machines, apps and problems", "aria-keyshortcuts": "/",
+    }),
     h("button", { type: "button", "data-colours": true, "aria-label": `Colours: ${now}` }, `Colours: ${now}`),
   ];
 }
@@ -147,7 +169,7 @@ function answer(path, seconds = Infinity) {
  * @param {Answer & {at: number, every: number}} asked
  */
 async function load(path, asked) {
-  const found = await ask(path).then((value) => ({ value }), (error) => ({ error: String(error.message) }));
+  const found = await ask(path, queries.signal).then((value) => ({ value }), (error) => ({ error: String(error.message) }));
   // The user may have navigated away by now.
   if (answers.get(path) !== asked) return;
   const next = { ...found, at: Date.now(), every: asked.every };
@@ -185,7 +207,7 @@ async function watch() {
       problem = "wattle ui has ended; this is the last known state of the mesh.";
     } catch (error) {
       if (error instanceof Refused && error.status === 401) return lost(error.message);
-      if (!abort.signal.aborted) problem = "wattle ui is not responding; this is the last known state of the mesh.";
+      problem = `${abort.signal.aborted ? "Reconnecting" : "wattle ui is not responding"}; this is the last known state of the mesh.`;
     }
     document.removeEventListener("visibilitychange", hide);
     due();
@@ -218,15 +240,27 @@ document.addEventListener("click", (event) => {
   }
 });
 document.addEventListener("input", ({ target }) => {
-  if (!(target instanceof HTMLInputElement) || !target.dataset["query"]) return;
+  if (!(target instanceof HTMLInputElement)) return;
   const place = read(location.hash);
-  location.replace(change(place, { [target.dataset["query"]]: target.value, page: "" }));
+  const name = target.dataset["query"];
+  if (name) return location.replace(change(place, { [name]: target.value, page: "" }));
+  // A whole search is one step in the browser's history.
+  const results = to(["search"], { q: target.value });
+  return place.view === "search" ? location.replace(results) : location.assign(results);
+});
+document.addEventListener("keydown", (event) => {
+  const box = element("search");
+  if (event.key === "Enter" && event.target === box) main.querySelector("a")?.focus();
+  else if (event.key === "/" && !(event.target instanceof HTMLInputElement)) box.focus();
+  else return;
+  event.preventDefault();
 });
 document.addEventListener("visibilitychange", () => (document.hidden ? stopLog() : readLog(read(location.hash))));
 document.addEventListener("toggle", due, { capture: true });
 addEventListener("hashchange", due);
 addEventListener("resize", due);
 setInterval(refresh, 1000);
+setInterval(due, AGES);
 
 theme.apply();
 draw();

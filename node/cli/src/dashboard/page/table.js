@@ -9,8 +9,8 @@ import { change } from "./routes.js";
 const ROWS_PER_PAGE = 100;
 
 /**
- * The page of `rows` that the address selects. On a narrow screen each row is a block, with the headings beside
- * its cells; the ARIA roles keep it a table.
+ * A paginated table. On a narrow screen each row is a block, with the headings beside its cells; the ARIA roles keep
+ * it a table.
  * @template R
  * @param {Place} place
  * @param {string} caption
@@ -19,10 +19,6 @@ const ROWS_PER_PAGE = 100;
  * @param {(row: R) => (Child | Child[])[]} cells
  */
 export function table(place, caption, heads, rows, cells) {
-  const pages = Math.max(1, Math.ceil(rows.length / ROWS_PER_PAGE));
-  const page = Math.min(pages, Math.max(1, Number.parseInt(place.query.get("page") ?? "1", 10) || 1));
-  const first = (page - 1) * ROWS_PER_PAGE;
-  const shown = rows.slice(first, first + ROWS_PER_PAGE);
   const row = (/** @type {R} */ row) =>
     h("tr", { role: "row" }, ...cells(row).map((cell, at) => {
       const name = at === 0 ? "th" : "td";
@@ -30,11 +26,28 @@ export function table(place, caption, heads, rows, cells) {
       return h(name, { role, scope: at === 0 && "row", "data-head": heads[at] }, h("div", {}, cell));
     }));
   const head = heads.map((head) => h("th", { role: "columnheader", scope: "col" }, head));
-  return h("div", { class: "table" },
+  return paged(place, caption, rows, (shown) =>
     h("table", { role: "table" },
       h("caption", {}, caption),
       h("thead", { role: "rowgroup" }, h("tr", { role: "row" }, ...head)),
-      h("tbody", { role: "rowgroup" }, ...shown.map(row))),
+      h("tbody", { role: "rowgroup" }, ...shown.map(row))));
+}
+
+/**
+ * The page of `rows` that the address selects, with links to the others.
+ * @template R
+ * @param {Place} place
+ * @param {string} caption
+ * @param {R[]} rows
+ * @param {(shown: R[]) => Node} draw
+ */
+export function paged(place, caption, rows, draw) {
+  const pages = Math.max(1, Math.ceil(rows.length / ROWS_PER_PAGE));
+  const page = Math.min(pages, Math.max(1, Number.parseInt(place.query.get("page") ?? "1", 10) || 1));
+  const first = (page - 1) * ROWS_PER_PAGE;
+  const shown = rows.slice(first, first + ROWS_PER_PAGE);
+  return h("div", {},
+    draw(shown),
     pages > 1 && pager(place, caption, page, pages, `${first + 1}–${first + shown.length} of ${rows.length}`));
 }
 

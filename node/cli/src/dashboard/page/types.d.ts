@@ -12,9 +12,11 @@ export interface Summary {
   flags: string[];
   /** The reason why the summary is outdated. */
   stale?: string;
-  /** Whether there are several cells, or an app has sites. */
-  sited?: boolean;
-  cells?: Record<string, CellInfo>;
+  /** The present problems and those that have ended recently, by id. */
+  problems: Record<string, Problem>;
+  upgrade?: Rollout;
+  /** By key: the id of a cell, or else `LABEL=VALUE`. */
+  sites: Record<string, SiteInfo>;
   nodes: Record<NodeId, NodeInfo>;
   apps: Record<string, AppInfo>;
   /** Calls from one node to another, since the first one started. */
@@ -22,32 +24,87 @@ export interface Summary {
 }
 
 export interface Verdict {
-  level: "good" | "attention" | "unknown" | "bad";
+  level: "good" | "silenced" | "attention" | "unknown" | "bad";
   /** The health of the mesh, in one short sentence. */
   sentence: string;
   /** The machine failures that the apps survive. */
   survival?: string;
   /** Notes about which nothing needs to be done. */
   remarks?: string[];
-  notices: Notice[];
-  /** The number of further notices. */
-  more?: number;
 }
 
-export interface Notice {
-  text: string;
+/** Times are in milliseconds since 1970, here and below. */
+export interface Problem {
+  kind: string;
+  critical?: boolean;
+  /** Whether it is the last news of a failure at a site that can't be asked now. */
+  last_news?: boolean;
+  /** The key of a site. */
+  site?: string;
   app?: string;
   node?: NodeId;
+  affects: string[];
+  text: string;
+  advice: string;
+  start?: number;
+  end?: number;
+  silenced_until?: number;
+}
+
+/** An update of an app, or an upgrade of Wattle. */
+export interface Rollout {
+  state: string;
+  /** The release of an upgrade, and the time of its declaration. */
+  release?: string;
+  declared?: number;
+  /** What is counted, and what the keys of `steps` are. */
+  unit: "site" | "node";
+  done: number;
+  total: number;
+  /** The keys of the sites that go first. */
+  pilots?: string[];
+  window?: string;
+  notes?: string[];
+  /** The node's description, which may contain errors. */
+  detail?: string;
+  steps: Record<string, Step>;
+}
+
+export interface Step {
+  state: string;
+  why?: string;
+  /** Whether `state` is only the last known one. */
+  away?: boolean;
+  /** The time at which its window opens. */
+  opens?: number;
+  earlier_values?: string[];
 }
 
 export type State = "serving" | "failing" | "no-contact" | "starting" | "waiting" | "offline";
 
-export interface CellInfo {
-  /** The worst state of the apps in it. */
-  state: State | "idle";
-  attention?: boolean;
-  /** The last contact, in milliseconds since 1970, if there is none now. */
+export interface SiteInfo {
+  name: string;
+  /** `connected`, `lost`, `offline` or `unexpected`. */
+  contact: string;
+  /** The worst that the node reports about it; `health.js` has the words. */
+  state: string;
+  /** The last contact or bundle, if there is no contact now. */
   since?: number;
+  machines: NodeId[];
+}
+
+/** A site as `v1/sites` lists it. */
+export interface RosterSite {
+  id: string;
+  name: string;
+  state: string;
+  values?: Record<string, string>;
+  members: unknown[];
+}
+
+export interface Note {
+  text: string;
+  error?: string;
 }
 
 export interface Health {
@@ -57,26 +114,23 @@ export interface Health {
   serves?: boolean;
   /** A few words that follow the app's name. */
   summary: string;
-  notes?: string[];
-  /** By name; `-` has the parts that no site has a machine for. */
-  sites: Record<string, SiteInfo>;
+  notes?: Note[];
+  /** By key; `-` has the parts that no site has a machine for. */
+  sites: Record<string, AppAtSite>;
 }
 
-export interface SiteInfo {
+export interface AppAtSite {
   state: State;
   attention?: boolean;
   version?: string;
-  /** The last contact, in milliseconds since 1970, if there is none now. */
-  since?: number;
-  /** Whether it has no machine. */
-  vacant?: boolean;
-  waiting?: number;
-  parked?: number;
-  notes?: string[];
+  waiting: number;
+  parked: number;
+  notes?: Note[];
 }
 
 export interface NodeInfo {
   name: string;
+  /** The key of its site. */
   cell: string;
   /** Its reachability from the responding node. */
   seen: Seen;
@@ -93,8 +147,10 @@ export interface NodeInfo {
   rtt?: string;
   memory?: string;
   busy?: number;
-  /** The expiry of its certificate, in milliseconds since 1970. */
+  disk?: "ok" | "low" | "full";
+  /** The expiry of its certificate, and whether it should have been renewed. */
   until?: number;
+  late?: boolean;
   /** Its view of the nodes that it does not reach directly. */
   sees?: Record<NodeId, Seen>;
 }
@@ -123,8 +179,8 @@ export interface AppInfo {
   components: Record<string, ComponentInfo>;
   providers?: Record<string, ProviderInfo>;
   timers?: Record<string, TimerInfo>;
-  /** The state of its update, unless that is complete. */
-  update?: string;
+  /** Its update, unless that is complete. */
+  update?: Rollout;
   /** Its URLs on the responding node. */
   urls?: string[];
   /** Its other routes. */
@@ -166,17 +222,42 @@ export interface ProviderInfo {
   failing?: Record<NodeId, string>;
 }
 
-/** A replicated store at one site, as `v1/stores` lists it. */
-export interface ReplicatedStore {
+/** A store at one site, as `v1/stores` and `site/stores` list it. */
+export interface Store {
   store: string;
-  site?: { label: string; value: string };
+  homes: NodeId[];
   problem: string | null;
-  replication: {
-    mode: string;
-    leader: NodeId | null;
+  replication?: {
     quorum: boolean;
     members: { node: NodeId; role: string; reachable: boolean; lag: number | null }[];
   };
+  history?: {
+    rows: { node: NodeId; periods: { from_ms: number; to_ms: number }[]; verified_ms: number | null; problem: string | null }[];
+    failed: Record<NodeId, string>;
+  } | null;
+}
+
+/** The response to `site/messages`. */
+export interface SiteMessages {
+  nodes: Record<NodeId, { groups: Queue[] }>;
+  unanswered: { node: NodeId; why: string }[];
+}
+
+export interface Queue {
+  group: string;
+  site?: string;
+  waiting: number;
+  parked: number;
+  oldest_millis: number | null;
+  problem: string | null;
+}
+
+/** A version of an app, as `v1/history` lists it. */
+export interface Version {
+  number: number;
+  is_current: boolean;
+  at_millis: number;
+  by: string;
 }
 
 export interface TimerInfo {

@@ -30,7 +30,7 @@ export function map(summary, width) {
   return s("svg", { class: at.isLabelled ? "map" : "map large", width, height, viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "Map of the nodes" },
     s("defs", {}, arrow()), s("g", {}, ...lines(summary, at.regions)), s("g", {}, ...regions),
     s("g", {}, ...links(summary, at.places)), s("g", {}, ...reach), s("g", {}, ...calls),
-    keep("map", [summary.nodes, summary.cells, width, JSON.stringify([...runs])], () => s("g", {}, ...nodes())));
+    keep("map", [summary.nodes, summary.sites, width, JSON.stringify([...runs])], () => s("g", {}, ...nodes())));
 }
 
 /**
@@ -168,7 +168,7 @@ function point(summary, id, runs, { x, y, isUp }, isLabelled, radius) {
   const called = name(summary, id);
   const data = node?.data ? `, has the data of ${node.data.join(", ")}` : "";
   // A node of a cell without contact may be running well.
-  const isSilent = summary.cells?.[node?.cell ?? ""]?.state === "no-contact";
+  const isSilent = summary.sites[node?.cell ?? ""]?.contact === "lost";
   const isAway = ["unreachable", "suspect", "left", "heard-of"].includes(node?.seen ?? "");
   const absence = isSilent ? "no contact" : node?.seen === "offline" ? "offline" : node?.seen === "left" ? "stopped" : node?.seen !== "heard-of" && isAway && "unreachable";
   const how = `${called}: ${absence || `${seen(node?.seen ?? "")}, runs ${counted(runs, "component")}`}${data}`;

@@ -1,7 +1,7 @@
 // The cells on the map, and the lines between the reporting node's cell and the others.
 
 import { s } from "../dom.js";
-import { minute } from "../format.js";
+import { minute, siteName } from "../format.js";
 import { look } from "../health.js";
 import { GUTTER, LINE } from "./layout.js";
 
@@ -16,11 +16,11 @@ import { GUTTER, LINE } from "./layout.js";
  */
 export function box(summary, { cell, x, y, width, height }, isOnly) {
   const frame = s("rect", { x: x + 0.5, y: y + 0.5, width: width - 1, height: height - 1, rx: 8 });
-  if (isOnly) return s("g", { class: "cell" }, frame, s("text", { x: x + 12, y: y + 20 }, cell === "default" ? "" : `site ${cell}`));
-  const { kind, sign, word } = look(summary.cells?.[cell] ?? { state: "idle" });
+  if (isOnly) return s("g", { class: "cell" }, frame, s("text", { x: x + 12, y: y + 20 }, cell === "default" ? "" : `site ${siteName(summary, cell)}`));
+  const { kind, sign, word } = look(summary.sites[cell] ?? { state: "idle" });
   return s("g", { class: `cell ${kind}`, "data-key": cell },
     frame,
-    s("text", { class: "name", x: x + 12, y: y + 21 }, cell),
+    s("text", { class: "name", x: x + 12, y: y + 21 }, siteName(summary, cell)),
     s("text", { class: "word", x: x + width - 12, y: y + 21 }, `${sign} ${kind === "warning" ? "warning" : word}`));
 }
 
@@ -38,11 +38,11 @@ export function lines(summary, [own, ...others]) {
   const branches = [...ends].map(([y, x]) => `M${left} ${y} H${x}`);
   const trunk = s("path", { class: "trunk", d: `M${left} ${own.y + own.height} V${Math.max(...ends.keys())} ${branches.join(" ")}` });
   return [trunk, ...others.map((region) => {
-    const { state, since } = summary.cells?.[region.cell] ?? {};
+    const { contact, since } = summary.sites[region.cell] ?? {};
     const [x, top, middle] = [drop(region), region.y - LINE, region.y - LINE / 2];
-    const isSilent = state === "no-contact";
-    const isOffline = state === "offline";
-    const usual = isOffline ? `offline${since ? `, last word at ${minute(since)}` : ""}` : "connected";
+    const isSilent = contact === "lost";
+    const isOffline = contact === "offline";
+    const usual = isOffline ? `offline${since ? `, last word at ${minute(since)}` : ""}` : contact === "connected" ? contact : "";
     const text = isSilent ? `no contact${since ? ` since ${minute(since)}` : ""}` : usual;
     const broken = `M${x} ${top} V${middle - 5} m-6 0 h12 M${x - 6} ${middle + 5} h12 m-6 0 V${region.y}`;
     return s("g", { class: isSilent ? "line silent" : "line", "data-key": region.cell },

@@ -2,18 +2,18 @@
 
 import { commands } from "../command.js";
 import { h } from "../dom.js";
-import { count, moment, name as nodeName, node, nodes } from "../format.js";
-import { badge } from "../health.js";
+import { byName, count, folded, moment, name as nodeName, node, nodes, notes, pending, site, siteName } from "../format.js";
+import { badge, look } from "../health.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
-import { sites } from "./sites.js";
+import { present, problems } from "./problems.js";
+import { progress, rollout } from "./rollouts.js";
+import { backlog } from "./sites.js";
+import { stores } from "./stores.js";
 
 /** @typedef {import("../types.js").Context} Context */
 /** @typedef {import("../types.js").Summary} Summary */
 /** @typedef {import("../types.js").ComponentInfo} ComponentInfo */
-
-/** Maximum number of replicas that are listed for one store. */
-const MOST_REPLICAS = 8;
 
 /** @type {import("../types.js").View} */
 export function app(context) {
@@ -31,13 +31,15 @@ export function app(context) {
   return [
     h("h1", {}, name),
     app.health ? h("p", {}, badge(app.health, `${name} ${app.health.summary}`)) : null,
-    ...notes(summary, app).map((note) => h("p", {}, note)),
     h("p", { class: "quiet" },
       ...(places.length > 0 ? ["Answers at ", ...places.flatMap((place, at) => [at > 0 && ", ", place]), " · "] : []),
       h("a", { href: to(["logs", name]) }, "View logs")),
     declared(context, name),
-    app.update ? h("p", {}, app.update) : null,
-    ...sites(context, [name]),
+    problems(summary, present(summary).filter((problem) => problem.affects.includes(name))),
+    ...notes(app.health?.notes),
+    app.update ? rollout(summary, ["Update"], app.update) : null,
+    app.update?.detail ? folded("Details of the update", app.update.detail) : null,
+    ...sites(context, app),
     h("h2", {}, "Components"),
     table(place, "Components", ["Component", "Runs", "On", "Calls", "Failed", "Note"], Object.entries(app.components),
       ([name, part]) => component(summary, name, part)),
@@ -58,13 +60,25 @@ export function app(context) {
 }
 
 /**
- * The notes about its health that are not in the table of sites.
- * @param {Summary} summary
+ * Its state at each site, the troubled ones first.
+ * @param {Context} context
  * @param {import("../types.js").AppInfo} app
  */
-function notes(summary, { health }) {
-  const ofSites = summary.sited ? [] : Object.values(health?.sites ?? {}).flatMap((site) => site.notes ?? []);
-  return [...ofSites, ...(health?.notes ?? [])];
+function sites({ summary, place }, { health, update }) {
+  const all = Object.entries(health?.sites ?? {});
+  if (Object.keys(summary.sites).length === 1) return all.flatMap(([, one]) => notes(one.notes));
+  if (all.length === 0) return [];
+  all.sort(([a, one], [b, other]) => look(one).rank - look(other).rank || byName(siteName(summary, a), siteName(summary, b)));
+  const heads = ["Site", "State", "Version", "Update", "Messages waiting", "Parked", "Note"];
+  const rows = table(place, "Sites", heads, all, ([key, one]) => [
+    site(summary, key),
+    badge(one),
+    one.version ?? "–",
+    progress(update?.steps[key]),
+    ...backlog(summary.sites[key], one.waiting, one.parked),
+    notes(one.notes),
+  ]);
+  return [h("h2", {}, "Sites"), rows];
 }
 
 /**
@@ -83,8 +97,8 @@ function component(summary, name, part) {
     count(part.calls),
     h("span", { class: (part.failed ?? 0) > 0 && "bad" }, count(part.failed)),
     [
-      ...(failures.length > 0 ? failures : part.why ? [h("p", {}, part.why)] : []),
-      ...(last ? [h("p", {}, "failed at ", moment(last.at), ` on ${nodeName(summary, last.node)}: ${last.why}`)] : []),
+      ...(failures.length > 0 ? failures : part.why ? [folded("Too few replicas", part.why)] : []),
+      ...(last ? [h("p", {}, "last failed at ", moment(last.at), ` on ${nodeName(summary, last.node)}`), folded("Error", last.why)] : []),
     ],
   ];
 }
@@ -97,7 +111,7 @@ function component(summary, name, part) {
 function errors(summary, failing) {
   const FEW = 4;
   const all = Object.entries(failing ?? {});
-  const first = all.slice(0, FEW).map(([id, why]) => h("p", {}, node(summary, id), `: ${why}`));
+  const first = all.slice(0, FEW).map(([id, why]) => folded(`Fails on ${nodeName(summary, id)}`, why));
   return all.length > FEW ? [...first, h("p", {}, `and ${all.length - FEW} more`)] : first;
 }
 
@@ -118,27 +132,16 @@ function providers({ summary, place }, name) {
 }
 
 /**
- * The leader, the lag and the quorum of its replicated stores.
+ * The replicas of its shared stores. Those of a site are on its page, since listing them here would query every site.
  * @param {Context} context
  * @param {string} name
  */
-function replicas({ summary, place, ask, isStale }, name) {
-  if (!Object.values(summary.apps[name]?.providers ?? {}).some((provider) => provider.replicated)) return [];
-  const { value, error } = ask(`v1/stores?app=${encodeURIComponent(name)}`, SECONDS);
-  if (error) return [h("h2", {}, "Replicas"), h("p", {}, error)];
-  const all = /** @type {import("../types.js").ReplicatedStore[]} */ (value ?? []).filter((one) => one.replication);
-  const heads = ["Store", "Quorum", "Leader", "Replicas", "Note"];
-  const rows = table(place, "Replicas", heads, all, ({ store, site, problem, replication: { mode, leader, quorum, members } }) => [
-    site ? `${store} at ${site.value}` : store,
-    isStale || !members.some((member) => member.reachable && member.role !== "tiebreaker")
-      ? badge({ state: isStale ? "no-contact" : silence(summary) })
-      : badge({ state: quorum ? "serving" : "failing", attention: Boolean(problem) }, quorum ? "yes" : "no"),
-    leader ? node(summary, leader) : mode === "each-side" ? "each side" : "–",
-    members.slice(0, MOST_REPLICAS).map((member) => h("div", {}, node(summary, member.node),
-      ` ${member.role}`, member.reachable ? (member.lag ? `, ${count(member.lag)} behind` : null) : ", unreachable")),
-    problem?.replaceAll("`", ""),
-  ]);
-  return [h("h2", {}, "Replicas"), rows];
+function replicas(context, name) {
+  const shared = Object.entries(context.summary.apps[name]?.providers ?? {}).filter(([, one]) => one.replicated && !one.per);
+  if (shared.length === 0) return [];
+  const answers = shared.map(([store]) => context.ask(`v1/stores?store=${name}/${store}`, SECONDS));
+  const missing = answers.find((answer) => !answer.value);
+  return [h("h2", {}, "Replicas"), missing ? pending(missing) : stores(context, answers.flatMap((answer) => answer.value), false)];
 }
 
 /**
@@ -153,7 +156,7 @@ function timers({ summary, place }, name) {
     timer.component,
     timer.schedule,
     timer.next === undefined ? "never again" : moment(timer.next),
-    timer.why ? `${timer.last}: ${timer.why}` : (timer.last ?? "–"),
+    [timer.last ?? "–", timer.why && folded("Error", timer.why)],
   ]);
   return [h("h2", {}, "Timers"), rows];
 }
@@ -178,7 +181,7 @@ function declared({ summary, ask }, name) {
  * @param {string} name
  */
 function versions({ summary, place, ask }, name) {
-  const all = /** @type {any[]} */ (ask(`v1/history/app/${name}`, SECONDS).value?.versions ?? []);
+  const all = /** @type {import("../types.js").Version[]} */ (ask(`v1/history/app/${name}`, SECONDS).value?.versions ?? []);
   if (all.length === 0) return [];
   const rows = table(place, "Versions", ["Version", "Declared", "By"], all, ({ number, is_current, at_millis, by }) =>
     [is_current ? `${number} (current)` : number, moment(at_millis), writer(summary, by)]);
@@ -219,6 +222,6 @@ function links({ summary, place, ask }, name) {
  * @param {Summary} summary
  */
 function silence(summary) {
-  const states = Object.values(summary.cells ?? {}).map((cell) => cell.state);
-  return states.includes("offline") && !states.includes("no-contact") ? "offline" : "no-contact";
+  const contacts = Object.values(summary.sites).map((site) => site.contact);
+  return contacts.includes("offline") && !contacts.includes("lost") ? "offline" : "no-contact";
 }

@@ -30,8 +30,11 @@ export function audit({ summary, place, ask }) {
   ];
 }
 
-/** @param {AuditEntry} entry */
-function details(entry) {
+/**
+ * The fields of an entry, as text.
+ * @param {AuditEntry} entry
+ */
+export function details(entry) {
   const rest = Object.entries(entry).filter(([name]) => !["n", "at", "what"].includes(name));
   return rest.map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`).join(" ");
 }

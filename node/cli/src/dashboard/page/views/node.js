@@ -2,11 +2,13 @@
 
 import { commands } from "../command.js";
 import { h } from "../dom.js";
-import { count, moment, name as nameOf, node as link, seen } from "../format.js";
+import { count, folded, name as nameOf, node as link, seen, site } from "../format.js";
 import { calls } from "../map/draw.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
-import { status } from "./nodes.js";
+import { certificate, disk, status } from "./nodes.js";
+import { present, problems } from "./problems.js";
+import { progress } from "./rollouts.js";
 
 /** @typedef {import("../types.js").Summary} Summary */
 
@@ -20,7 +22,7 @@ export function node({ summary, place }) {
   const rows = [
     ["Status", status(summary, node)],
     ["Id", h("code", {}, id)],
-    ["Site", node.bridge ? `${node.cell} (connects to other sites)` : node.cell],
+    ["Site", h("span", {}, site(summary, node.cell), node.bridge && " (connects to other sites)")],
     ["Labels", node.labels],
     ["Has the data of", node.data?.join(", ")],
     ["Reached through", node.via && link(summary, node.via)],
@@ -29,12 +31,15 @@ export function node({ summary, place }) {
     ["HTTP", node.http && h("code", {}, node.http)],
     ["Calls in progress", node.busy],
     ["Memory", node.memory],
+    ["Disk", disk(node)],
     ["Version", node.version],
-    ["Certificate", node.until && h("span", { class: "bad" }, "valid until ", moment(node.until), " only")],
+    ["Upgrade", summary.upgrade?.steps[id] && h("div", {}, progress(summary.upgrade.steps[id]))],
+    ["Certificate", certificate(node)],
   ].filter(([, value]) => value !== undefined && value !== "");
   const away = Object.entries(node.sees ?? {});
   return [
     h("h1", {}, node.name),
+    problems(summary, present(summary).filter((problem) => problem.node === id)),
     h("dl", { class: "facts" }, ...rows.flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)])),
     h("h2", {}, "Components"),
     runs(summary, place, id),
@@ -63,7 +68,7 @@ function runs(summary, place, id) {
       .map(([name, part]) => ({ app, name, why: part.failing?.[id] })));
   if (all.length === 0) return h("p", {}, "Nothing.");
   return table(place, "Components", ["Component", "App", "Note"], all, ({ app, name, why }) =>
-    [name, h("a", { href: to(["apps", app]) }, app), why && h("span", { class: "bad" }, why)]);
+    [name, h("a", { href: to(["apps", app]) }, app), why && [h("span", { class: "bad" }, "fails"), folded("Error", why)]]);
 }
 
 /**

@@ -1,30 +1,35 @@
 // All nodes.
 
 import { h } from "../dom.js";
-import { count, node as link, seen } from "../format.js";
+import { byName, count, minute, node as link, seen, site, siteName, unknown } from "../format.js";
 import { badge } from "../health.js";
 import { parts } from "../map/draw.js";
-import { filter, fits, table } from "../table.js";
+import { table } from "../table.js";
 
 /** @typedef {import("../types.js").NodeInfo} NodeInfo */
 
 /** @type {import("../types.js").View} */
-export function nodes({ summary, place }) {
+export function nodes(context) {
+  return [h("h1", {}, "Nodes"), nodesTable(context, Object.entries(context.summary.nodes))];
+}
+
+/**
+ * @param {import("../types.js").Context} context
+ * @param {[string, NodeInfo][]} rows
+ */
+export function nodesTable({ summary, place }, rows) {
   const runs = parts(summary);
-  const all = Object.entries(summary.nodes)
-    .filter(([id, node]) => fits(place, node.name, id, node.cell, node.labels))
-    .sort(([, a], [, b]) => a.cell.localeCompare(b.cell) || a.name.localeCompare(b.name));
+  const all = rows.toSorted(([, a], [, b]) => byName(siteName(summary, a.cell), siteName(summary, b.cell)) || byName(a.name, b.name));
   const heads = ["Node", "Status", "Site", "Labels", "Runs", "Round trip", "Version"];
-  const rows = table(place, "Nodes", heads, all, ([id, node]) => [
+  return table(place, "Nodes", heads, all, ([id, node]) => [
     link(summary, id),
     status(summary, node),
-    node.bridge ? `${node.cell} (connects to other sites)` : node.cell,
+    site(summary, node.cell),
     node.labels ?? "–",
     count(runs.get(id) ?? 0),
     node.rtt ?? "–",
     node.version ?? "–",
   ]);
-  return [h("h1", {}, "Nodes"), filter(place, "Filter"), all.length > 0 ? rows : h("p", {}, "There is no such node.")];
 }
 
 /**
@@ -33,7 +38,28 @@ export function nodes({ summary, place }) {
  * @param {NodeInfo} node
  */
 export function status(summary, node) {
-  const cell = summary.cells?.[node.cell];
-  if (cell?.state === "no-contact" && node.seen !== "left") return badge(cell);
+  if (summary.sites[node.cell]?.contact === "lost" && node.seen !== "left") return badge({ state: "no-contact" });
   return h("span", { class: ["unreachable", "suspect"].includes(node.seen) && "bad" }, seen(node.seen));
+}
+
+/**
+ * Its multiaddress as a host and a port, if it has them.
+ * @param {NodeInfo} node
+ */
+export function address({ address }) {
+  if (!address) return unknown();
+  const [, kind, host, port] = /^\/(ip[46]|dns[46]?)\/([^/]+)\/(?:udp|tcp)\/(\d+)/.exec(address) ?? [];
+  return h("code", { title: address }, host ? `${kind === "ip6" ? `[${host}]` : host}:${port}` : address);
+}
+
+/** @param {NodeInfo} node */
+export function disk({ disk }) {
+  if (!disk) return unknown();
+  return disk === "ok" ? "no warning" : h("span", { class: "bad" }, disk === "low" ? "little space left" : disk);
+}
+
+/** @param {NodeInfo} node */
+export function certificate({ until, late }) {
+  if (until === undefined) return h("span", { class: "quiet" }, "no known expiry");
+  return h("span", { class: late && "bad" }, `${until < Date.now() ? "expired" : "valid until"} ${minute(until)}`);
 }

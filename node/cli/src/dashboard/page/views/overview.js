@@ -1,4 +1,4 @@
-// The overview: the health of the mesh in a sentence, the problems that need attention, the sites, and a map.
+// The overview answers "what needs me?": a headline and the problems, and then the rollouts, the sites and the apps.
 
 import { h, s } from "../dom.js";
 import { count, counted, name, node, seen } from "../format.js";
@@ -6,35 +6,39 @@ import { calls, cuts, map } from "../map/draw.js";
 import { cylinder } from "../map/sites.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
-import { rows as appRows, heads as appHeads } from "./apps.js";
-import { FEW_SITES, sites } from "./sites.js";
+import { appsTable } from "./apps.js";
+import { present, problems } from "./problems.js";
+import { rollouts } from "./rollouts.js";
+import { inOrder, sitesTable, totals } from "./sites.js";
 
 /** @typedef {import("../types.js").Summary} Summary */
 /** @typedef {import("../types.js").Context} Context */
 
-const SIGNS = { good: "✓", attention: "!", unknown: "?", bad: "✕" };
+const SIGNS = { good: "✓", silenced: "–", attention: "!", unknown: "?", bad: "✕" };
 
 /** Replaces the verdict when the node does not respond, since the last one may no longer be true. */
 const STALE = /** @type {const} */ ({ level: "unknown", sentence: "The current state is unknown." });
 
+/** With more sites than this, there is no map, and their totals replace their table. It also limits the apps. */
+const FEW = 12;
+
 /** @type {import("../types.js").View} */
 export function overview(context) {
   const { summary, width, isStale } = context;
-  const { notices, more, remarks, survival } = summary.verdict;
+  const { remarks, survival } = summary.verdict;
   const { level, sentence } = isStale ? STALE : summary.verdict;
-  const hasMap = Object.keys(summary.cells ?? {}).length <= FEW_SITES;
-  const items = notices.map(({ text, app, node }) => {
-    const place = app ? to(["apps", app]) : node ? to(["nodes", node]) : null;
-    return h("li", {}, place ? h("a", { href: place }, text) : text);
-  });
+  const sites = inOrder(summary);
+  const isSmall = sites.length <= FEW;
   return [
     h("h1", { class: `verdict ${level}`, "aria-live": "polite", "data-sign": SIGNS[level] }, sentence),
     h("p", { class: "quiet" }, facts(summary)),
     ...(remarks ?? []).map((remark) => h("p", { class: "quiet" }, remark)),
-    items.length > 0 ? h("ul", { class: "notices", "aria-label": "What needs attention" }, ...items) : null,
-    more ? h("p", { class: "quiet" }, `and ${more} more`) : null,
-    ...sites(context, Object.keys(summary.apps)),
-    hasMap ? h("figure", {}, map(summary, width), legend(summary), between(context)) : null,
+    problems(summary, present(summary)),
+    rollouts(summary),
+    sites.length > 1
+      ? h("section", { "aria-label": "Sites" }, h("h2", {}, "Sites"), isSmall ? sitesTable(context, sites) : totals(sites))
+      : null,
+    isSmall ? h("figure", {}, map(summary, width), legend(summary), between(context)) : null,
     h("section", { "aria-label": "Apps" }, apps(context)),
     survival ? h("section", { "aria-label": "Fault tolerance" }, h("h2", {}, "If a machine fails"), h("p", {}, survival)) : null,
   ];
@@ -47,11 +51,11 @@ function facts(summary) {
   const components = Object.values(summary.apps).reduce((sum, app) => sum + Object.keys(app.components).length, 0);
   const rate = calls(summary).reduce((sum, calls) => sum + (calls.rate ?? 0), 0);
   return [
-    counted(nodes.length, "node") + (cells > 1 ? ` at ${cells} sites` : ""),
+    counted(nodes.length, "node") + (cells > 1 ? ` at ${count(cells)} sites` : ""),
     counted(Object.keys(summary.apps).length, "app"),
     counted(components, "component"),
-    `${count(Math.round(rate))} calls per second between nodes`,
-  ].join(" · ");
+    rate >= 1 && `${count(Math.round(rate))} calls per second between nodes`,
+  ].filter(Boolean).join(" · ");
 }
 
 /** @param {Summary} summary */
@@ -89,14 +93,15 @@ function between({ summary, place }) {
 }
 
 /** @param {Context} context */
-function apps({ summary, place }) {
-  const MOST = 12;
-  const all = appRows(summary);
+function apps(context) {
+  const { apps } = context.summary;
+  const all = Object.keys(apps).sort();
   if (all.length === 0) {
     return [h("h2", {}, "Apps"), h("p", {}, "No app is declared yet. In a project, ", h("code", {}, "wattle deploy"), " declares one.")];
   }
   // Apps that need attention come first.
-  const first = [...all].sort((a, b) => Number(b.isBad) - Number(a.isBad)).slice(0, MOST);
-  const rest = all.length > MOST && h("p", {}, h("a", { href: to(["apps"]) }, `All ${count(all.length)} apps`));
-  return [h("h2", {}, "Apps"), table(place, "Apps", appHeads, first, (row) => row.cells()), ...(rest ? [rest] : [])];
+  const attention = (/** @type {string} */ name) => Number(apps[name]?.health?.attention ?? false);
+  const first = all.toSorted((a, b) => attention(b) - attention(a)).slice(0, FEW);
+  const rest = all.length > FEW && h("p", { class: "links" }, h("a", { href: to(["apps"]) }, `All ${count(all.length)} apps`));
+  return [h("h2", {}, "Apps"), appsTable(context, first), rest];
 }

@@ -1,82 +1,152 @@
-// A row for each site of some apps, as in `wattle status`: the troubled ones first.
+// All sites, the troubled ones first.
 
 import { h } from "../dom.js";
-import { count, minute } from "../format.js";
+import { byName, count, joined, minute, site as link } from "../format.js";
 import { badge, look } from "../health.js";
 import { to } from "../routes.js";
-import { filter, fits, table } from "../table.js";
+import { table } from "../table.js";
 
-/** @typedef {import("../types.js").SiteInfo} SiteInfo */
-/** @typedef {{app: string, name: string, site: SiteInfo}} Row */
+/** @typedef {import("../types.js").Context} Context */
+/** @typedef {import("../types.js").Summary} Summary */
+/** @typedef {import("../types.js").SiteInfo & {key: string}} Site */
 
-/** With more sites than this, there is no map, and the list has totals and a filter. */
-export const FEW_SITES = 12;
+/** Interval between two requests for the roster, in seconds. */
+const ROSTER_SECONDS = 30;
 
-const names = new Intl.Collator("en", { numeric: true });
-
-/**
- * @param {import("../types.js").Context} context
- * @param {string[]} apps
- */
-export function sites({ summary, place }, apps) {
-  const all = apps.flatMap((app) =>
-    Object.entries(summary.apps[app]?.health?.sites ?? {}).map(([name, site]) => ({ app, name, site })));
-  if (!summary.sited || all.length === 0) return [];
-  all.sort((a, b) => look(a.site).rank - look(b.site).rank || names.compare(a.name, b.name) || names.compare(a.app, b.app));
-  const isLong = all.length > FEW_SITES;
-  const shown = all.filter(({ app, name, site }) => !isLong || fits(place, name, app, look(site).word, ...(site.notes ?? [])));
-  const here = summary.nodes[summary.here]?.cell;
-  const heads = ["Site", ...(apps.length > 1 ? ["App"] : []), "State", "Version", "Last contact", "Messages waiting", "Parked", "Note"];
-  const rows = table(place, "Sites", heads, shown, ({ app, name, site }) => [
-    [name === "-" ? "no site yet" : name, name === here && h("span", { class: "quiet" }, " (here)")],
-    ...(apps.length > 1 ? [h("a", { href: to(["apps", app]) }, app)] : []),
-    badge(site),
-    site.version ?? "–",
-    ...contact(name, site),
-    [isSilent(site) && h("p", {}, silence(site)), ...(site.notes ?? []).map((note) => h("p", {}, note))],
-  ]);
+/** @type {import("../types.js").View} */
+export function sites(context) {
+  const all = withRoster(context);
+  const state = context.place.query.get("state");
+  const shown = all.filter((site) => !state || site.state === state);
   return [
-    h("section", { class: "sites", "aria-label": "Sites" },
-      h("h2", {}, "Sites"),
-      isLong && h("div", { class: "totals" }, filter(place, "Filter"), ...totals(all)),
-      shown.length > 0 ? rows : h("p", {}, "There is no such site.")),
+    h("h1", {}, "Sites"),
+    totals(all, state ?? ""),
+    shown.length > 0 ? sitesTable(context, shown) : h("p", {}, "No site is in this state."),
   ];
 }
 
-/** @param {SiteInfo} site */
-function isSilent(site) {
-  return site.state === "no-contact" || site.state === "offline";
+/**
+ * The sites that have a machine or an app, worst first.
+ * @param {Summary} summary
+ * @returns {Site[]}
+ */
+export function inOrder(summary) {
+  return Object.entries(summary.sites).map(([key, site]) => ({ key, ...site })).sort(worstFirst);
 }
 
 /**
- * The last contact, and the numbers of messages. Those of a silent site have probably grown since.
- * @param {string} name
- * @param {SiteInfo} site
+ * The same, and the planned and closed sites, which only the roster has.
+ * @param {Context} context
+ * @returns {Site[]}
  */
-function contact(name, site) {
-  const usual = (/** @type {string} */ text) => h("span", { class: "usual" }, text);
-  const number = (/** @type {number | undefined} */ many, /** @type {string} */ kind) => {
-    if (isSilent(site)) return many ? `was ${count(many)}` : usual("unknown");
-    return many ? h("span", { class: kind }, count(many)) : usual("0");
-  };
-  const last = isSilent(site) ? (site.since ? minute(site.since) : "unknown") : usual(name === "-" || site.vacant ? "–" : "now");
-  return [last, number(site.waiting, "waits"), number(site.parked, "bad")];
-}
-
-/** @param {SiteInfo} site */
-function silence({ state, since, version }) {
-  if (state === "offline") return `${since ? `last word at ${minute(since)}` : "offline"}${version ? `, runs version ${version}` : ""}`;
-  const ran = version ? `, when it ran version ${version}` : "";
-  return `${since ? `no contact since ${minute(since)}${ran}` : "no contact"}; it may still be serving`;
+export function withRoster(context) {
+  const others = (roster(context).value?.sites ?? []).filter(({ id }) => !Object.hasOwn(context.summary.sites, id));
+  const site = (/** @type {import("../types.js").RosterSite} */ { id, name, state, members }) =>
+    ({ key: id, name, state: members.length > 0 ? "unseen" : state === "open" ? "vacant" : state, contact: "unexpected", machines: [] });
+  return [...inOrder(context.summary), ...others.map(site)].sort(worstFirst);
 }
 
 /**
- * The number of rows in each state.
- * @param {Row[]} rows
+ * @param {Context} context
+ * @returns {{value?: {sites: import("../types.js").RosterSite[]}, error?: string}}
  */
-function totals(rows) {
-  /** @type {Map<string, {site: SiteInfo, many: number}>} */
+export function roster({ ask }) {
+  return ask("v1/sites", ROSTER_SECONDS);
+}
+
+/**
+ * The number of sites in each state, as links to their lists.
+ * @param {Site[]} all
+ * @param {string} [selected] the state whose list is shown
+ */
+export function totals(all, selected) {
+  /** @type {Map<string, number>} */
   const states = new Map();
-  for (const { site } of rows) states.set(look(site).word, { site, many: (states.get(look(site).word)?.many ?? 0) + 1 });
-  return [...states].map(([word, { site, many }]) => badge(site, `${count(many)} ${word}`));
+  for (const { state } of all) states.set(state, (states.get(state) ?? 0) + 1);
+  const choice = (/** @type {string} */ state, /** @type {Node | string} */ text) =>
+    h("a", { href: to(["sites"], { state }), "aria-current": state === selected && "true" }, text);
+  return h("nav", { class: "choices", "aria-label": "Sites by state" },
+    [...states].map(([state, many]) => choice(state, badge({ state }, `${count(many)} ${look({ state }).word}`))),
+    choice("", `All ${count(all.length)}`));
+}
+
+/**
+ * @param {Context} context
+ * @param {Site[]} rows
+ */
+export function sitesTable({ summary, place }, rows) {
+  const here = summary.nodes[summary.here]?.cell;
+  const heads = ["Site", "State", "Last contact", "Apps", "Machines", "Messages waiting", "Parked"];
+  return h("div", { class: "sites" }, table(place, "Sites", heads, rows, (site) => {
+    const apps = appsAt(summary, site.key);
+    const sum = (/** @type {"waiting" | "parked"} */ what) => apps.reduce((sum, [, app]) => sum + app[what], 0);
+    return [
+      [link(summary, site.key, site.name), site.key === here && h("span", { class: "quiet" }, " (here)")],
+      badge(site),
+      lastContact(site),
+      apps.length > 0 ? joined(apps.map(([name, { version }]) => (version ? `${name} (version ${version})` : name)), ", ") : usual("–"),
+      machines(summary, site),
+      ...backlog(site, sum("waiting"), sum("parked")),
+    ];
+  }));
+}
+
+/**
+ * The apps at a site, by name.
+ * @param {Summary} summary
+ * @param {string} key
+ * @returns {[string, import("../types.js").AppAtSite][]}
+ */
+export function appsAt(summary, key) {
+  return Object.entries(summary.apps).flatMap(([name, { health }]) => {
+    const app = health && Object.hasOwn(health.sites, key) ? health.sites[key] : undefined;
+    return app ? [[name, app]] : [];
+  });
+}
+
+/**
+ * The numbers of waiting and parked messages. Those of a silent site have probably grown since.
+ * @param {{contact: string} | undefined} site
+ * @param {number} waiting
+ * @param {number} parked
+ */
+export function backlog(site, waiting, parked) {
+  const number = (/** @type {number} */ many, /** @type {string} */ kind) => {
+    if (site && site.contact !== "connected") return many > 0 ? `was ${count(many)}` : usual("unknown");
+    return many > 0 ? h("span", { class: kind }, count(many)) : usual("0");
+  };
+  return [number(waiting, "waits"), number(parked, "bad")];
+}
+
+/** @param {Site} site */
+function lastContact({ contact, since }) {
+  if (contact === "connected") return usual("now");
+  if (contact === "unexpected") return usual("–");
+  return `${since === undefined ? "unknown" : minute(since)}${contact === "offline" ? ", by bundle" : ""}`;
+}
+
+/**
+ * @param {Summary} summary
+ * @param {Site} site
+ */
+function machines(summary, { contact, machines }) {
+  const down = machines.filter((id) => ["unreachable", "suspect", "left"].includes(summary.nodes[id]?.seen ?? "")).length;
+  if (contact !== "connected" || down === 0) return usual(machines.length > 0 ? count(machines.length) : "–");
+  return h("span", { class: "bad" }, `${machines.length - down} of ${machines.length} up`);
+}
+
+/**
+ * A value that needs no attention. A phone leaves it out.
+ * @param {string} text
+ */
+function usual(text) {
+  return h("span", { class: "usual" }, text);
+}
+
+/**
+ * @param {Site} a
+ * @param {Site} b
+ */
+function worstFirst(a, b) {
+  return look(a).rank - look(b).rank || byName(a.name, b.name);
 }
