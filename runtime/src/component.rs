@@ -8,7 +8,9 @@ use wattle_contracts::id::{ContractId, Digest};
 use wattle_runtime_wasi::files::{Files, FilesError};
 
 use crate::adapters::{Adapter, BuiltInAdapters};
-use crate::engine::{Code, Engine, EngineError, IsWanted, Urgency};
+use crate::engine::{
+    Code, Engine, EngineError, IsWanted, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT, Urgency,
+};
 use crate::interface_names::InterfaceNames;
 use crate::value;
 
@@ -82,6 +84,18 @@ pub enum LoadError {
     TooLarge {
         /// Its size in bytes.
         size: usize,
+    },
+    /// An instance of it would exceed the number of memories or tables.
+    #[error(
+        "the component needs {memories} memories and {tables} tables, and an instance may have \
+         {MEMORIES_PER_COMPONENT} and {TABLES_PER_COMPONENT}: declare its parts as separate \
+         components, and link them"
+    )]
+    TooManyParts {
+        /// The number of its memories.
+        memories: u32,
+        /// The number of its tables.
+        tables: u32,
     },
     /// It targets WASI 0.3, whose functions are asynchronous, and this build has no engine for that.
     #[error(
@@ -170,6 +184,13 @@ impl Component {
         let code = engine.compile(digest, bytes, adapters, urgency).map_err(|error| {
             refused(InterfaceNames::of(bytes)).unwrap_or(LoadError::Invalid(error))
         })?;
+        // Only an engine with a pool checks this itself, and the baseline engine has none.
+        if let Some(needed) = code.component.resources_required() {
+            let (memories, tables) = (needed.num_memories, needed.num_tables);
+            if memories > MEMORIES_PER_COMPONENT || tables > TABLES_PER_COMPONENT {
+                return Err(LoadError::TooManyParts { memories, tables });
+            }
+        }
         let ty = code.component.component_type();
         let engine_handle = code.engine.wasmtime();
         let names = InterfaceNames {

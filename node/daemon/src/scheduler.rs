@@ -1,6 +1,7 @@
 //! Drives the reconciler (`wattle_mesh_core::reconciler`): runs its starts as tasks, and applies its other actions to the
 //! running components.
 
+mod isolated;
 mod migrations;
 mod optimizer;
 mod probe;

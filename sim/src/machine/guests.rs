@@ -38,7 +38,7 @@ pub(super) enum Ends {
     Handle(u64),
     /// A call by a timer.
     Timer(u64),
-    /// The startup probe of a new version.
+    /// The startup probe of a component.
     Probe(u64),
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::call::{CallError, Source};
 use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::record::LimitSpec;
 use wattle_mesh_core::migrations::{SchemaNeed, SchemaWait};
 use wattle_mesh_core::reconciler::{
     NodeHoldings, ReconcileAction, ReconcileInputs, Reconciler, ReplicaTable, StartOutcome,
@@ -187,10 +188,12 @@ impl Machine {
         if self.ask_for_schema(number, cx) {
             return;
         }
-        let is_real = self.settings.code.as_ref().is_some_and(|code| code.has(&id, spec.digest));
-        let (function, input) = match check.filter(|_| is_real).map(|check| check.probe) {
-            None => return self.end_start(number, StartOutcome::Ready, cx),
-            Some(StartupProbe::Instantiate) => ("instantiate", Input::Instantiate),
+        if !self.settings.code.as_ref().is_some_and(|code| code.has(&id, spec.digest)) {
+            return self.end_start(number, StartOutcome::Ready, cx);
+        }
+        let time = if check.is_some() { StartupProbe::TIMEOUT } else { LimitSpec::MAX_TIME };
+        let (function, input) = match check.map(|check| check.probe) {
+            None | Some(StartupProbe::Instantiate) => ("instantiate", Input::Instantiate),
             Some(StartupProbe::Request(request)) => match pack_probe(&request) {
                 Ok(request) => ("handle", Input::Http(request)),
                 Err(error) => return self.probe_ended(number, Err(error), cx),
@@ -200,8 +203,7 @@ impl Machine {
             guests.renew(&id, spec.digest);
         }
         let Ok(contract) = &"wasi:http/incoming-handler".parse() else { return };
-        let (source, time) = (Source::Gateway, StartupProbe::TIMEOUT);
-        let job = Job { source, contract, function, input: &input, time };
+        let job = Job { source: Source::Gateway, contract, function, input: &input, time };
         self.begin_version(Ends::Probe(number), &id, spec, &job, cx);
     }
 
@@ -213,10 +215,11 @@ impl Machine {
         cx: &mut Cx<'_>,
     ) {
         let Some(start) = self.scheduler.starts.get(&number) else { return };
-        let Some(check) = &start.request.check else { return };
-        let judged = match &check.probe {
-            StartupProbe::Instantiate => StartupProbe::judge_instance(result.map(drop)),
-            StartupProbe::Request(request) => {
+        let judged = match start.request.check.as_ref().map(|check| &check.probe) {
+            None | Some(StartupProbe::Instantiate) => {
+                StartupProbe::judge_instance(result.map(drop))
+            }
+            Some(StartupProbe::Request(request)) => {
                 let response = result.and_then(|bytes| unpack_response(&bytes));
                 request.judge(response.map(|response| response.status()))
             }

@@ -78,7 +78,8 @@ type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send
 struct Execution<T> {
     token: T,
     actor: Arc<Actor>,
-    function: String,
+    /// `None` for an instantiation, which is no call and so proves nothing in a rehearsal.
+    function: Option<String>,
     state: ExecutionState,
     /// The fuel whose time has passed.
     charged: u64,
@@ -137,7 +138,8 @@ impl<T> Guests<T> {
             Ok(begun) => begun,
             Err(error) => return vec![GuestOutput::Ended(token, Err(error))],
         };
-        let function = job.function.to_owned();
+        let is_call = !matches!(job.input, Input::Instantiate);
+        let function = is_call.then(|| job.function.to_owned());
         let deadline = now.plus(job.time.min(code::limits(spec).time));
         let execution =
             Execution { token, actor, function, state, charged: 0, busy_until: now, deadline };
@@ -223,8 +225,10 @@ impl<T> Guests<T> {
             // This drops the instance, whose open transactions queue their rollbacks.
             execution.state = ExecutionState::Returned(result.map(CallResults::from));
             let fuel = self.queue.lock().take_used();
-            let (function, fuel) = (execution.function.clone(), if is_late { 0 } else { fuel });
-            out.push(GuestOutput::Event(SimEvent::Ran { component, function, fuel, outcome }));
+            let fuel = if is_late { 0 } else { fuel };
+            if let Some(function) = execution.function.clone() {
+                out.push(GuestOutput::Event(SimEvent::Ran { component, function, fuel, outcome }));
+            }
             execution.busy_until = now.plus(time_of(fuel.saturating_sub(execution.charged)));
             out.push(GuestOutput::Wake(id, execution.busy_until));
         } else if has_yielded {

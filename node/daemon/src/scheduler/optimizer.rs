@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use anyhow::Result;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::ComponentId;
@@ -10,6 +11,7 @@ use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_runtime::Actor;
 
+use super::probe::instantiate;
 use crate::artifacts::{ArtifactLoader, load_optimized};
 
 pub(super) struct Optimizer {
@@ -38,35 +40,48 @@ impl Optimizer {
         let actor = Arc::downgrade(actor);
         tokio::spawn(async move {
             let _turn = optimizer.turn.lock().await;
-            let optimizer = Arc::clone(&optimizer);
-            // A panic leaves the baseline code in place.
-            drop(spawn_blocking(move || optimizer.replace(&id, &spec, &actor)).await);
+            if let Err(why) = optimizer.replace(&id, spec, actor).await {
+                tracing::warn!(component = %id, %why, "can't optimize the component; it keeps its slower code");
+            }
         });
     }
 
-    /// Blocks.
-    fn replace(&self, id: &ComponentId, spec: &ComponentSpec, actor: &Weak<Actor>) {
+    async fn replace(
+        self: &Arc<Self>,
+        id: &ComponentId,
+        spec: ComponentSpec,
+        actor: Weak<Actor>,
+    ) -> Result<()> {
+        let (optimizer, compiled) = (Arc::clone(self), id.clone());
+        let bound = spawn_blocking(move || optimizer.bind_optimized(&compiled, &spec, &actor));
+        let Some((old, new)) = bound.await?? else { return Ok(()) };
+
+        // The optimized code runs on another engine, with other limits.
+        instantiate(&new).await?;
+        if self.running.replace_code(&old, new) {
+            tracing::info!(component = %id, "switched to optimized code");
+        }
+        Ok(())
+    }
+
+    /// `actor`, and the same with optimized code; `None` once it no longer serves. Blocks.
+    fn bind_optimized(
+        &self,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        actor: &Weak<Actor>,
+    ) -> Result<Option<(Arc<Actor>, Arc<Actor>)>> {
         let serving = || {
             let now =
                 self.running.actor(id).filter(|now| std::ptr::eq(Arc::as_ptr(now), actor.as_ptr()));
             now.filter(|_| !self.state.stopping().is_cancelled())
         };
         if serving().is_none() {
-            return;
+            return Ok(None);
         }
         let loaded = load_optimized(&self.loader, id, spec, &|| serving().is_some());
-        let Some(old) = serving() else { return };
-        let failed = |why: &dyn std::fmt::Display| {
-            tracing::warn!(component = %id, %why, "can't optimize the component; it keeps its slower code");
-        };
-        match loaded.map(|component| old.with_code(&component)) {
-            Ok(Ok(new)) => {
-                if self.running.replace_code(&old, new) {
-                    tracing::info!(component = %id, "switched to optimized code");
-                }
-            }
-            Ok(Err(why)) => failed(&why),
-            Err(why) => failed(&why),
-        }
+        let Some(old) = serving() else { return Ok(None) };
+        let new = old.with_code(&loaded?)?;
+        Ok(Some((old, new)))
     }
 }

@@ -1,4 +1,4 @@
-//! Probes a new version of a component before it replaces the serving one.
+//! Probes a component before it serves: each start instantiates it, and an update may send it a request.
 
 use std::time::Duration;
 
@@ -6,13 +6,28 @@ use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
-use tokio::time::{Instant, timeout};
-use wattle_contracts::call::Source;
+use tokio::time::{Instant, sleep, timeout};
+use wattle_contracts::call::{ErrorKind, Source};
 use wattle_mesh_core::rollout::{ProbeError, StartupProbe};
 use wattle_runtime::{Actor, CallContext, HttpBody};
 
 /// Timeout of the first bytes of a response that has failed the probe.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Interval between two attempts to get an instance while none is free.
+const FREE_INSTANCE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Instantiates `actor` once, within the time limit of its calls. A lack of free instances proves nothing either way,
+/// so it waits for one.
+pub(super) async fn instantiate(actor: &Actor) -> Result<(), ProbeError> {
+    loop {
+        match actor.instantiate(CallContext::untimed(Source::Gateway)).await {
+            Err(error) if error.kind == ErrorKind::Overloaded => {}
+            made => return StartupProbe::judge_instance(made),
+        }
+        sleep(FREE_INSTANCE_INTERVAL).await;
+    }
+}
 
 /// Runs the startup probe against `actor`. The request looks like one from the gateway, and the component can use all
 /// its links.

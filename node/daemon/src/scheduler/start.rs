@@ -17,12 +17,13 @@ use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
 use wattle_node_storage::audit::Audit;
-use wattle_runtime::{Actor, ActorConfig, HostServices as _, LogLevel};
+use wattle_runtime::{Actor, ActorConfig, HostServices, LogLevel};
 
 use super::MAX_INSTANCES_PER_COMPONENT;
+use super::isolated::IsolatedHost;
 use super::migrations::wait_for_schemas;
 use super::optimizer::Optimizer;
-use super::probe::probe;
+use super::probe::{instantiate, probe};
 use super::values::RELOAD_INTERVAL;
 use crate::apps::ComponentConfig;
 use crate::artifacts::{ArtifactLoader, NotLoaded, Obtaining, limits, obtain};
@@ -133,22 +134,24 @@ impl Starter {
         async move {
             let outcome = async {
                 let config = wait_for_config(&starter, &id, &request.spec).await;
-                let started = starter.prepare(&mesh, &id, &request.spec, config).await?;
+                let host = Arc::new(starter.host_services.clone());
+                let started = starter.prepare(&mesh, &id, &request.spec, config, host).await?;
                 let is_on_trial =
                     request.check.as_ref().is_some_and(|check| check.update.is_some());
                 let node = (&*starter.state, &*starter.refresher, &mesh);
                 let schemas = wait_for_schemas(node, &starter.host_services, &id, is_on_trial);
                 let schemas = schemas.await.map_err(StartError::Check)?;
-                if let Some(check) = &request.check {
-                    let probed = probe(&check.probe, &started.actor);
-                    let passed = match check.update {
-                        Some(_) => starter.refresher.as_probed(&mesh, &id.app, probed).await,
-                        None => probed.await,
-                    };
-                    passed.map_err(|error| {
-                        StartError::Check(schemas.explain(starter.reported_failure(&id, error)))
-                    })?;
-                }
+                let passed = match &request.check {
+                    Some(check) if is_on_trial => {
+                        let probed = probe(&check.probe, &started.actor);
+                        starter.refresher.as_probed(&mesh, &id.app, probed).await
+                    }
+                    Some(check) => probe(&check.probe, &started.actor).await,
+                    None => instantiate(&started.actor).await,
+                };
+                passed.map_err(|error| {
+                    StartError::Check(schemas.explain(starter.reported_failure(&id, error)))
+                })?;
                 Ok(started)
             };
             let outcome = outcome.await;
@@ -182,17 +185,11 @@ impl Starter {
         let (starter, mesh) = (Arc::clone(self), mesh.clone());
         async move {
             loop {
-                let outcome = match read_config(&starter, &id, &spec).await {
-                    Ok(config) => starter
-                        .prepare(&mesh, &id, &spec, config)
-                        .await
-                        .map_err(|why| why.to_string()),
-                    Err(why) => Err(why),
-                };
-                match outcome {
+                let host = Arc::new(starter.host_services.clone());
+                match starter.start_at_once(&mesh, &id, &spec, host).await {
                     Ok(started) => return Start::Fallback { id, spec, started },
                     Err(why) => {
-                        tracing::warn!(component = %id, why, "can't start the previous version")
+                        tracing::warn!(component = %id, %why, "can't start the previous version")
                     }
                 }
                 tokio::time::sleep(START_RETRY_DELAY).await;
@@ -200,15 +197,33 @@ impl Starter {
         }
     }
 
-    /// Takes the steps of a start that need no data and run no code of the component.
+    /// Takes the steps of a start that need no data. The instance reaches nothing, so it has no effects.
     pub(super) async fn rehearse(
         self: &Arc<Self>,
         mesh: &Mesh,
         id: &ComponentId,
         spec: &ComponentSpec,
     ) -> Result<(), StartError> {
+        let host = IsolatedHost::default();
+        match self.start_at_once(mesh, id, spec, Arc::new(host.clone())).await {
+            // It may have failed only because its call was refused.
+            Err(_) if host.was_called() => Ok(()),
+            outcome => outcome.map(drop),
+        }
+    }
+
+    /// Prepares and instantiates a component, without waiting for values or migrations.
+    async fn start_at_once(
+        self: &Arc<Self>,
+        mesh: &Mesh,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        host: Arc<dyn HostServices>,
+    ) -> Result<Started, StartError> {
         let config = read_config(self, id, spec).await.map_err(StartError::Check)?;
-        self.prepare(mesh, id, spec, config).await.map(drop)
+        let started = self.prepare(mesh, id, spec, config, host).await?;
+        instantiate(&started.actor).await.map_err(|error| StartError::Check(error.to_string()))?;
+        Ok(started)
     }
 
     async fn prepare(
@@ -217,6 +232,7 @@ impl Starter {
         id: &ComponentId,
         spec: &ComponentSpec,
         config: ComponentConfig,
+        host: Arc<dyn HostServices>,
     ) -> Result<Started, StartError> {
         let component = match self.running.component(id, spec) {
             // Only its configuration has changed, for instance.
@@ -231,8 +247,7 @@ impl Starter {
         limits.concurrency =
             limits.concurrency.min(component.instances_within(MAX_INSTANCES_PER_COMPONENT));
         let actor = ActorConfig { id: id.clone(), config: config.clone(), limits };
-        let host_services = Arc::new(self.host_services.clone());
-        let actor = Actor::new(&component, actor, host_services)
+        let actor = Actor::new(&component, actor, host)
             .map_err(|error| StartError::Bind(error.to_string()))?;
         Ok(Started { actor, config })
     }

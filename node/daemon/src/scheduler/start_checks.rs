@@ -1,7 +1,7 @@
 //! Checks before a restore that the next version of the app can start, at the asking and at the answering end.
 //!
 //! The node of the store asks those that may run each part. They do all that a start does before it needs the data. A
-//! request names a signed order, and runs no code of the app.
+//! request names a signed order, and only instantiates a component, whose calls are all refused.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

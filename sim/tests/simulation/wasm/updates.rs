@@ -54,6 +54,21 @@ fn a_new_version_that_fails_its_probe_or_does_not_start_is_rolled_back() {
 }
 
 #[test]
+fn the_first_version_runs_only_if_it_can_be_instantiated_which_counts_as_no_call() {
+    let runs = |limits: &str| {
+        let manifest =
+            format!("app = 'a'\n[component.web]\nwasm = '{}/counter.wasm'\n{limits}", guests(""));
+        let scenario = declaring(&[manifest], "");
+        let code = Some(Code::load(&scenario).unwrap_or_else(|error| panic!("{error}")));
+        let outcome = run(&scenario, &Options { code, ..Options::default() }, |_| {});
+        assert_eq!(outcome.counts.executed, 0);
+        outcome.placements.last_key_value().unwrap().1.iter().any(|runs| !runs.is_empty())
+    };
+    assert!(runs(""));
+    assert!(!runs("limits = { memory = '64KiB' }"));
+}
+
+#[test]
 fn a_component_that_cannot_run_is_stubbed_and_so_are_its_callers() {
     let folder = guests("");
     let manifest = format!(
