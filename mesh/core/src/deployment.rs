@@ -41,6 +41,8 @@ pub struct ObservedNode<'a> {
     pub is_across_gap: bool,
     /// Whether no line crosses that gap now.
     pub is_offline: bool,
+    /// Whether it is offline, and ran at its site's last word.
+    pub is_up_offline: bool,
     /// Whether it is a gateway for HTTP requests.
     pub serves_http: bool,
     /// Its report of what it runs.

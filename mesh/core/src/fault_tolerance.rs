@@ -4,6 +4,8 @@
 //! labels, a node that holds its files, or the home of a store; a replicated store needs its quorum. Fault tree analysis calls the
 //! smallest such sets minimal cut sets. A set of one node is a single point of failure, and the
 //! nodes of a set of two must not fail together. A per-site part has these needs at each site.
+//! An app also has the needs of the parts of other apps that it calls. An offline site counts as its last bundle has
+//! described it.
 
 mod partition;
 
@@ -13,7 +15,9 @@ use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::App;
 
 use super::routing::carries;
-use crate::deployment::{DataLocation, Deployment, ObservedNode, PartSpec, Quorum, SiteRef};
+use crate::deployment::{
+    DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, Quorum, SiteRef,
+};
 pub use partition::{PartitionAnalysis, PartitionEffects, SideEffects};
 
 /// Returns whether a node holds a file of a component.
@@ -55,48 +59,66 @@ impl<'a> FaultTolerance<'a> {
     /// Analyses `apps`, which are some of those in `deployment`.
     pub fn new(deployment: &Deployment<'a>, apps: &[&App], holds: HoldsFile<'_>) -> Self {
         let mut tolerance = Self::default();
+        let own = apps.iter().flat_map(|app| deployment.parts_of(&app.name));
+        let mut needed = BTreeSet::new();
+        for (id, _) in own {
+            needed.insert(id);
+            needed.extend(deployment.dependencies(id).into_iter().flatten());
+        }
+        for id in needed {
+            if let Some(part) = deployment.part(id) {
+                tolerance.add_part(deployment, id, part, holds);
+            }
+        }
         for app in apps {
-            tolerance.add_parts(deployment, app, holds);
             tolerance.add_gateways(deployment, app);
         }
         tolerance
     }
 
-    fn add_parts(&mut self, deployment: &Deployment<'a>, app: &App, holds: HoldsFile<'_>) {
-        for (id, part) in deployment.parts_of(&app.name) {
-            // The other side of an air gap assesses its own parts.
-            let mut eligible = part.instances.values().flat_map(|one| &one.eligible).peekable();
-            if eligible.peek().is_some() && eligible.all(|node| node.is_offline) {
+    fn add_part(
+        &mut self,
+        deployment: &Deployment<'a>,
+        id: &ComponentId,
+        part: &DeployedPart<'a>,
+        holds: HoldsFile<'_>,
+    ) {
+        let need = match part.spec {
+            PartSpec::Component(spec) if spec.max_replicas() == 0 => return,
+            PartSpec::Component(spec) => {
+                // Only the other side of an air gap knows which files it holds.
+                let eligible = part.instances.values().flat_map(|one| &one.eligible);
+                let is_beyond_gap = is_all_offline(eligible.copied());
+                for (digest, _) in spec.artifacts().filter(|_| !is_beyond_gap) {
+                    let holders = deployment.nodes().filter(|node| holds(node, id, digest));
+                    self.add((Need::Files(id.clone()), None), holders.filter(|n| n.is_alive()));
+                }
+                Need::Component(id.clone())
+            }
+            PartSpec::Provider(_) => Need::Provider(id.clone()),
+        };
+        if part.instances.is_empty() {
+            self.missing.insert((need.clone(), None));
+        }
+
+        for (site, instance) in &part.instances {
+            if site.is_some_and(|site| !is_known(deployment, site)) {
                 continue;
             }
-            let need = match part.spec {
-                PartSpec::Component(spec) if spec.replicas == 0 => continue,
-                PartSpec::Component(spec) => {
-                    for (digest, _) in spec.artifacts() {
-                        let holders = deployment.nodes().filter(|node| holds(node, id, digest));
-                        self.add((Need::Files(id.clone()), None), holders);
-                    }
-                    Need::Component(id.clone())
+            let is_up = up_among(&instance.eligible);
+            let store = || (Need::Store(id.clone()), *site);
+            match &instance.data {
+                Some(DataLocation::On(home)) => {
+                    self.add(store(), deployment.node(*home).filter(|node| is_up(node)));
                 }
-                PartSpec::Provider(_) => Need::Provider(id.clone()),
-            };
-            if part.instances.is_empty() {
-                self.missing.insert((need.clone(), None));
-            }
-            for (site, instance) in &part.instances {
-                let store = || (Need::Store(id.clone()), *site);
-                match &instance.data {
-                    _ if site.is_some_and(|site| !deployment.has_contact(site)) => {}
-                    Some(DataLocation::On(home)) => self.add(store(), deployment.node(*home)),
-                    Some(DataLocation::Replicated) => {
-                        let quorum = Quorum::of(part, instance, ObservedNode::is_alive);
-                        let need = (Need::Quorum(id.clone()), *site);
-                        quorum.iter().for_each(|quorum| self.add_quorum(&need, quorum));
-                    }
-                    Some(DataLocation::Unusable(_)) => self.add(store(), None),
-                    Some(DataLocation::Undecided(_)) | None => {
-                        self.add((need.clone(), *site), instance.eligible.iter().copied());
-                    }
+                Some(DataLocation::Replicated) => {
+                    let quorum = Quorum::of(part, instance, is_up);
+                    let need = (Need::Quorum(id.clone()), *site);
+                    quorum.iter().for_each(|quorum| self.add_quorum(&need, quorum));
+                }
+                Some(DataLocation::Unusable(_)) => self.add(store(), None),
+                Some(DataLocation::Undecided(_)) | None => {
+                    self.add((need.clone(), *site), able(instance, is_up));
                 }
             }
         }
@@ -107,14 +129,16 @@ impl<'a> FaultTolerance<'a> {
         for route in &app.http {
             let id = ComponentId::new(app.name.clone(), route.component.clone());
             let sites = deployment.part(&id).into_iter().flat_map(|part| part.instances.keys());
-            for site in sites.filter(|site| site.is_none_or(|site| deployment.has_contact(site))) {
+            for site in sites.filter(|site| site.is_none_or(|site| is_known(deployment, site))) {
                 let mut gateways: Vec<_> = match site {
                     Some(site) => deployment.nodes_at(*site).to_vec(),
                     None => deployment.nodes().collect(),
                 };
                 gateways.retain(|node| node.serves_http && carries(node.labels, &route.on));
                 // A mesh or a site that never had a gateway is not missing one.
-                if gateways.iter().any(|node| !node.is_offline) {
+                if !gateways.is_empty() {
+                    let is_up = up_among(&gateways);
+                    gateways.retain(|node| is_up(node));
                     self.add((Need::Http(app.name.clone()), *site), gateways);
                 }
             }
@@ -144,9 +168,9 @@ impl<'a> FaultTolerance<'a> {
         }
     }
 
-    /// Adds a need that any live one of `nodes` meets.
+    /// Adds a need that any one of `nodes` meets.
     fn add(&mut self, need: SiteNeed<'a>, nodes: impl IntoIterator<Item = &'a ObservedNode<'a>>) {
-        let mut nodes = nodes.into_iter().filter(|node| node.is_alive()).map(|node| node.id);
+        let mut nodes = nodes.into_iter().map(|node| node.id);
         let needs = match (nodes.next(), nodes.next(), nodes.next()) {
             (None, ..) => &mut self.missing,
             (Some(one), None, _) => self.single.entry(one).or_default(),
@@ -157,6 +181,40 @@ impl<'a> FaultTolerance<'a> {
         };
         needs.insert(need);
     }
+}
+
+/// Whether the state of `site` is known: by contact, or from its last bundle.
+fn is_known<'a>(deployment: &Deployment<'a>, site: SiteRef<'a>) -> bool {
+    deployment.has_contact(site) || deployment.is_offline(site)
+}
+
+fn is_all_offline<'a>(nodes: impl Iterator<Item = &'a ObservedNode<'a>>) -> bool {
+    let mut nodes = nodes.peekable();
+    nodes.peek().is_some() && nodes.all(|node| node.is_offline)
+}
+
+/// Tells which nodes can meet a need that only `candidates` are meant for. No node across an air gap stands in for one
+/// on this side.
+fn up_among(candidates: &[&ObservedNode<'_>]) -> fn(&ObservedNode<'_>) -> bool {
+    if is_all_offline(candidates.iter().copied()) {
+        |node| node.is_alive() || node.is_up_offline
+    } else {
+        |node| node.is_alive()
+    }
+}
+
+/// The nodes that could run `instance`. One on which it fails is no substitute for one on which it does not.
+fn able<'a>(
+    instance: &PartInstance<'a>,
+    is_up: impl Fn(&ObservedNode<'a>) -> bool,
+) -> Vec<&'a ObservedNode<'a>> {
+    let only_fails = |node: &&ObservedNode<'a>| {
+        instance.failing.iter().any(|(one, _)| one.id == node.id)
+            && instance.serving.iter().all(|one| one.id != node.id)
+    };
+    let up = instance.eligible.iter().copied().filter(|node| is_up(node));
+    let (failing, sound): (Vec<_>, Vec<_>) = up.partition(only_fails);
+    if sound.is_empty() { failing } else { sound }
 }
 
 #[cfg(test)]
@@ -305,50 +363,51 @@ pub(crate) mod tests {
     }
 
     proptest! {
-            #[test]
-            fn predicted_failures_match_what_the_mesh_can_no_longer_place(
-                nodes in prop::collection::vec(any::<NodeTraits>(), 0..7), home in 0..7usize, is_bound: bool,
-            ) {
-                let app = shop(if is_bound { role("store") } else { Labels::new() }, home);
-                let (store, plain) = (role("store"), Labels::new());
-                let (cell, runs, backlog) = (CellName::default(), Runs::default(), BTreeMap::new());
-                let failing_handlers = BTreeMap::new();
-                let members = nodes.iter().enumerate().map(|(number, (carries, _, http))| ObservedNode {
-                    id: node(number),
-                    name: None,
-                    cell: &cell,
-                    labels: if *carries { &store } else { &plain },
-                    status: NodeStatus::Alive,
-                    is_across_gap: false,
-                    is_offline: false,
-                    serves_http: *http,
-                    runs: &runs,
-                    backlog: &backlog,
-    failing_handlers: &failing_handlers,
-                    last_contact: None,
-                });
-                let members: Vec<ObservedNode<'_>> = members.collect();
-                let holds = |of: &ObservedNode<'_>, _: &ComponentId, _: Digest| {
-                    nodes.iter().enumerate().any(|(number, (_, holds, _))| *holds && node(number) == of.id)
-                };
-                let apps = std::slice::from_ref(&app);
-                let homes = [("shop/carts".parse().unwrap(), [(None, DataLocation::On(node(home)))].into())];
-                let deployment = Deployment::new(apps, [], &members, &homes.into());
-                let tolerance = FaultTolerance::new(&deployment, &[&app], &holds);
-                prop_assert_eq!(&tolerance.missing, &broken(&nodes, &app, home, &[]));
-                for one in 0..nodes.len() {
+        #[test]
+        fn predicted_failures_match_what_the_mesh_can_no_longer_place(
+            nodes in prop::collection::vec(any::<NodeTraits>(), 0..7), home in 0..7usize, is_bound: bool,
+        ) {
+            let app = shop(if is_bound { role("store") } else { Labels::new() }, home);
+            let (store, plain) = (role("store"), Labels::new());
+            let (cell, runs, backlog) = (CellName::default(), Runs::default(), BTreeMap::new());
+            let failing_handlers = BTreeMap::new();
+            let members = nodes.iter().enumerate().map(|(number, (carries, _, http))| ObservedNode {
+                id: node(number),
+                name: None,
+                cell: &cell,
+                labels: if *carries { &store } else { &plain },
+                status: NodeStatus::Alive,
+                is_across_gap: false,
+                is_offline: false,
+                is_up_offline: false,
+                serves_http: *http,
+                runs: &runs,
+                backlog: &backlog,
+                failing_handlers: &failing_handlers,
+                last_contact: None,
+            });
+            let members: Vec<ObservedNode<'_>> = members.collect();
+            let holds = |of: &ObservedNode<'_>, _: &ComponentId, _: Digest| {
+                nodes.iter().enumerate().any(|(number, (_, holds, _))| *holds && node(number) == of.id)
+            };
+            let apps = std::slice::from_ref(&app);
+            let homes = [("shop/carts".parse().unwrap(), [(None, DataLocation::On(node(home)))].into())];
+            let deployment = Deployment::new(apps, [], &members, &homes.into());
+            let tolerance = FaultTolerance::new(&deployment, &[&app], &holds);
+            prop_assert_eq!(&tolerance.missing, &broken(&nodes, &app, home, &[]));
+            for one in 0..nodes.len() {
+                let mut said = tolerance.missing.clone();
+                said.extend(tolerance.single.get(&node(one)).cloned().unwrap_or_default());
+                prop_assert_eq!(said, broken(&nodes, &app, home, &[one]));
+                for other in 0..one {
+                    let (first, last) = (node(one).min(node(other)), node(one).max(node(other)));
                     let mut said = tolerance.missing.clone();
-                    said.extend(tolerance.single.get(&node(one)).cloned().unwrap_or_default());
-                    prop_assert_eq!(said, broken(&nodes, &app, home, &[one]));
-                    for other in 0..one {
-                        let (first, last) = (node(one).min(node(other)), node(one).max(node(other)));
-                        let mut said = tolerance.missing.clone();
-                        let single = [one, other].map(|number| tolerance.single.get(&node(number)));
-                        let both = tolerance.pairs.get(&(first, last));
-                        said.extend(single.into_iter().chain([both]).flatten().flatten().cloned());
-                        prop_assert_eq!(said, broken(&nodes, &app, home, &[one, other]));
-                    }
+                    let single = [one, other].map(|number| tolerance.single.get(&node(number)));
+                    let both = tolerance.pairs.get(&(first, last));
+                    said.extend(single.into_iter().chain([both]).flatten().flatten().cloned());
+                    prop_assert_eq!(said, broken(&nodes, &app, home, &[one, other]));
                 }
             }
         }
+    }
 }

@@ -41,6 +41,8 @@ pub struct View {
     pub across_gap: BTreeSet<CellName>,
     /// Those of them that a line reaches now.
     pub in_port: BTreeSet<CellName>,
+    /// The nodes across an air gap that the last summary of their cell lists as running.
+    pub up_across_gap: BTreeSet<NodeId>,
 }
 
 impl NodeView {

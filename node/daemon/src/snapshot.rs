@@ -181,6 +181,7 @@ fn observed<'a>(view: &View, node: &'a NodeView) -> ObservedNode<'a> {
         status: node.status,
         is_across_gap: view.is_across_gap(node),
         is_offline: view.is_offline(node),
+        is_up_offline: view.is_offline(node) && view.up_across_gap.contains(&node.id),
         serves_http: node.about.http.is_some(),
         runs: &node.runs,
         backlog: &node.backlog,

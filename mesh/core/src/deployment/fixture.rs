@@ -174,6 +174,7 @@ impl Chain {
             status: node.status,
             is_across_gap: self.offline.contains(&node.cell.as_str()),
             is_offline: self.offline.contains(&node.cell.as_str()),
+            is_up_offline: self.offline.contains(&node.cell.as_str()),
             serves_http: node.serves_http,
             runs: &node.runs,
             backlog: &node.backlog,

@@ -61,7 +61,12 @@ impl RemoteMember {
 
     /// Whether a summary that is still trusted lists it as alive.
     pub fn is_current(&self) -> bool {
-        self.is_young && self.sighting.presence == Presence::Up
+        self.is_young && self.was_up()
+    }
+
+    /// Whether the last summary lists it as alive, however old that is.
+    pub fn was_up(&self) -> bool {
+        self.sighting.presence == Presence::Up
     }
 
     /// Its status, unless there is a connection to it.

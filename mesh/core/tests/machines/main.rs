@@ -21,4 +21,5 @@ mod reports;
 mod rights;
 mod rollout;
 mod scaling;
+mod survival;
 mod timers;

@@ -123,7 +123,11 @@ impl Driver {
         nodes.extend(built.into_iter().map(|node| (node.id, Arc::new(node))));
         let departed = NodeViews(nodes.extract_if(.., |(id, _)| gone.contains(id)).collect());
         let (nodes, plan) = (NodeViews(nodes.into_iter().collect()), self.machine.cell_plan());
+        let across_gap = nodes.values().filter(|node| plan.across_gap.contains(&node.cell));
+        let was_up =
+            |id: &NodeId| self.machine.remote_member(*id).is_some_and(RemoteMember::was_up);
         let view = View {
+            up_across_gap: across_gap.map(|node| node.id).filter(was_up).collect(),
             nodes,
             departed,
             is_partial: plan.is_leaf,

@@ -98,7 +98,9 @@ impl MeshSnapshot<'_> {
         } else {
             let down = self.already_down(deployment, &apps);
             let down = down.or_else(|| tolerance.missing.first().map(|(need, _)| missing(need)));
-            summary(&tolerance, down, machines, &names, self.desired.site_titles())
+            let offline =
+                deployment.nodes().filter(|node| node.is_up_offline && !node.is_alive()).count();
+            summary(&tolerance, down, machines + offline, &names, self.desired.site_titles())
         };
         let single = tolerance.single.iter().map(|(node, needs)| (vec![*node], needs));
         let pairs = tolerance.pairs.iter().map(|((one, other), needs)| (vec![*one, *other], needs));

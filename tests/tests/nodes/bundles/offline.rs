@@ -42,6 +42,8 @@ async fn an_offline_site_rolls_a_version_back_and_reports_that_on_the_same_trip(
     assert_eq!((&health["state"], &health["needs_attention"]), (&"offline".into(), &false.into()));
     assert_eq!(office.nodes().await.status(ship.id()), "offline");
     assert!(ship.verb(["bundle", "status"]).await.ok().contains("last word from hq"));
+    let survive = office.verb(["survive"]).await.ok();
+    assert!(survive.starts_with("Any one machine may fail, except ship "), "{survive}");
 
     let pilot = counter("others").and("first = { cell = \"ship\" }\n");
     let refusal = office.apply(&pilot.write(mesh, "pilot.toml").await).await.refused();
