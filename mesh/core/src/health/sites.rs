@@ -59,6 +59,12 @@ pub(super) fn assess<'a>(
     for (id, part) in deployment.parts_of(&app.name) {
         assessor.add_part(id, part);
     }
+    // No manifest is empty, so this is the rollback of an app that was declared again after its removal.
+    if app.components.is_empty() && app.providers.is_empty() {
+        let text = "nothing runs, because the app was removed before its failed update; deploy a \
+                    version that works, or remove the app";
+        assessor.note(None, HealthFinding::new(Failure, text));
+    }
     let unlabelled = assessor.add_unlabelled(app);
     let backlog = assessor.add_backlogs(app);
     assessor.add_failing_handlers(app);
