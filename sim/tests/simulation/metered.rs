@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use wattle_mesh_core::cells::metered;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_sim::simulated_mesh::NodePlan;
 use wattle_sim::simulated_mesh::fabric::Quality;
@@ -97,4 +98,56 @@ fn sites_behind_nats_soon_stop_dialling_each_other_but_return_after_an_outage() 
     blocks.into_iter().for_each(|block| mesh.undo(block));
     let is_back = |mesh: &mut SimulatedMesh| status(mesh, 0, NORTH) == Some(NodeStatus::Alive);
     assert!(mesh.wait_for(SECOND, HOUR / 4 / 8 + 20 * SECOND, is_back).is_some());
+}
+
+/// The longest time until all three nodes of an office have missed both tills of an idle shop that vanishes, over the
+/// phases of its keep-alives.
+fn time_to_notice_a_fire(is_metered: bool, transport: Transport) -> Duration {
+    let (office, shop) = (0..3, 3..5);
+    let plan = |number: usize| {
+        let cell = if shop.contains(&number) { "north" } else { "hq" };
+        let mut labels = [("cell".into(), cell.into())].into();
+        if is_metered && shop.contains(&number) {
+            metered::announce(&mut labels);
+        }
+        let join = if number == 0 { Vec::new() } else { vec![0] };
+        NodePlan { name: format!("n{number}"), labels, join, ..NodePlan::default() }
+    };
+    let plans: Vec<NodePlan> = (0..shop.end).map(plan).collect();
+
+    let time = |phase: u32| {
+        let links = Quality { latency: 40 * MILLI, ..Quality::default() };
+        let settings = Settings { tcp: true, ..Settings::default() };
+        let mut mesh = SimulatedMesh::new(phase.into(), &plans, links, settings);
+        let (inside, outside) = (NodeSet::of(shop.clone()), NodeSet::of(office.clone()));
+        if transport == Transport::Tcp {
+            mesh.block_udp(inside.clone(), outside.clone());
+            mesh.block_udp(outside.clone(), inside.clone());
+        }
+        (0..mesh.len()).for_each(|number| mesh.start(number));
+        mesh.run_for(200 * SECOND);
+        // The last traffic before the fire restarts the interval of the keep-alives.
+        put(&mut mesh, 0, "price");
+        mesh.run_for((1 + 3 * phase) * SECOND);
+        assert!(all_see_each_other(&mesh));
+
+        mesh.block(inside.clone(), outside.clone());
+        mesh.block(outside, inside);
+        let is_missed = |mesh: &mut SimulatedMesh| {
+            let is_alive = |by, of| status(mesh, by, of) == Some(NodeStatus::Alive);
+            !office.clone().any(|by| shop.clone().any(|of| is_alive(by, of)))
+        };
+        mesh.wait_for(STEP, HOUR, is_missed).unwrap()
+    };
+    (0..20).map(time).max().unwrap()
+}
+
+#[test]
+fn the_office_misses_a_burnt_shop_within_15_seconds_and_a_metered_one_within_a_minute() {
+    let times = [(false, 15 * SECOND), (true, 60 * SECOND)].map(|(is_metered, limit)| {
+        let over = |transport| time_to_notice_a_fire(is_metered, transport);
+        (over(Transport::Quic), over(Transport::Tcp), limit)
+    });
+    println!("{times:?}");
+    assert!(times.iter().all(|(quic, tcp, limit)| quic.max(tcp) <= limit), "{times:?}");
 }
