@@ -13,9 +13,10 @@ use std::sync::Arc;
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{InstancePre, Linker, LinkerInstance, ResourceType};
 use wattle_contracts::id::{ComponentId, ContractId};
-use wattle_runtime_wasi::StoreData;
+use wattle_runtime_wasi::{HostInterface, StoreData};
 
 use crate::component::Component;
+use crate::host::sockets::simulated;
 use crate::host::{find_interface, serves};
 use crate::value::FunctionSignature;
 
@@ -93,7 +94,7 @@ pub(crate) fn bind(
         if let Some(host) = native.or_else(adapted) {
             // A component can import two versions of an interface that map to the same implementation.
             if !defined.contains(&(host.name, host.version)) {
-                (host.add)(&mut linker).map_err(failed)?;
+                add_interface(&mut linker, host, component).map_err(failed)?;
                 defined.push((host.name, host.version));
             }
         } else if let Some(import) =
@@ -112,6 +113,18 @@ pub(crate) fn bind(
         }));
     }
     Ok((linker.instantiate_pre(component.wasmtime()).map_err(failed)?, unsupported))
+}
+
+/// Defines an interface of the host. A deterministic engine gets simulated sockets instead of the machine's.
+fn add_interface(
+    linker: &mut Linker<StoreData>,
+    host: &HostInterface,
+    component: &Component,
+) -> wasmtime::Result<()> {
+    match simulated::definition(host.name).filter(|_| component.engine().is_deterministic()) {
+        Some(define) => define(&mut linker.instance(&format!("{}@{}", host.name, host.version))?),
+        None => (host.add)(linker),
+    }
 }
 
 /// Defines each function of `instance` to resolve its target on each call.

@@ -31,7 +31,7 @@ use crate::http_body::HttpBody;
 
 pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
-pub use network::{Network, SocketPermit};
+pub use network::{Network, SimulatedConnection, SocketEvent, SocketPermit};
 pub use outage::OutageWatch;
 pub use reply::ReplySlot;
 pub use sql::{SqlDatabase, SqlTransaction};

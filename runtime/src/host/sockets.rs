@@ -1,5 +1,7 @@
 //! The sockets of an instance, behind the node's [`Network`].
 
+pub(crate) mod simulated;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::future::ready;

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use wattle_contracts::record::SocketProtocol;
@@ -32,4 +33,38 @@ pub trait Network: Send + Sync + 'static {
 
     /// Reports that the instance was not allowed to listen on `local`.
     fn refused_to_listen(&self, local: SocketAddr);
+
+    /// Plays a `peer` that was admitted. Only called on a deterministic engine, which opens no sockets.
+    fn simulate(
+        &self,
+        protocol: SocketProtocol,
+        peer: SocketAddr,
+    ) -> Option<Box<dyn SimulatedConnection>> {
+        let _ = (protocol, peer);
+        None
+    }
+}
+
+/// The far end of a simulated socket. Dropping it closes the connection.
+pub trait SimulatedConnection: Send + 'static {
+    /// Passes it bytes of a TCP stream, or one datagram.
+    fn send(&mut self, bytes: &[u8]);
+
+    /// Its next event. With TCP, the first is the result of connecting.
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<SocketEvent>;
+}
+
+/// An event on a simulated socket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SocketEvent {
+    /// The peer has accepted the connection.
+    Connected,
+    /// The peer has refused the connection or a datagram, or has reset the connection.
+    Refused,
+    /// The peer has not responded to the attempt to connect.
+    TimedOut,
+    /// Bytes of the stream, or one datagram, have arrived.
+    Data(Vec<u8>),
+    /// The peer has closed the connection.
+    Closed,
 }
