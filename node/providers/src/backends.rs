@@ -21,8 +21,8 @@ use wattle_mesh_net::RecordSnapshot;
 use wattle_runtime::{Actor, CallContext};
 
 pub use self::embedded::{
-    DatabaseFormat, FileSnapshot, StoreFile, check_files, count_entries, database_files,
-    repair_files,
+    DatabaseFormat, FileSnapshot, StoreFile, check_files, count_entries, count_undelivered,
+    database_files, repair_files,
 };
 pub use self::file_sender::FileSender;
 use self::processes::client::Client;

@@ -40,6 +40,7 @@ pub(crate) const FORMAT: FileFormat = FileFormat {
         check: files::check,
         repair: |_, folder, is_cancelled| files::repair(folder, is_cancelled),
         count: files::count_objects,
+        count_undelivered: |_| Ok(0),
     }),
     #[cfg(not(feature = "files"))]
     reader: None,

@@ -177,3 +177,23 @@ async fn a_transaction_from_statements_has_the_outbox_and_the_inbox_and_ends_wit
     becomes(&node, "books", WAITING, "0").await;
     assert_eq!(sql(&node, "books", BOOKED).await, "COMMIT re:COMMIT");
 }
+
+#[tokio::test]
+async fn the_messages_in_a_removed_outbox_are_named_before_it_is_deleted() {
+    let mesh = TestMesh::new().await;
+    let shop = mesh.node("shop").start().await;
+    shop.apply(&ManifestText::new(MANIFEST).write(&mesh, "chain.toml").await).await.ok();
+    // The office lacks the table, so both keep waiting.
+    for what in ["a", "b"] {
+        run(&shop, &format!("begin; publish sales.a {}; commit", book(what))).await;
+    }
+    assert!(!shop.verb(["store", "ls"]).await.stderr.contains("undelivered"));
+
+    shop.verb(["rm", "chain"]).await.ok();
+    for line in ["store ls", "store rm chain/shop", "store rm chain/shop --yes"] {
+        let said = shop.verb(line.split(' ')).await.stderr;
+        assert!(said.contains("2 messages wait in `chain/shop`"), "{line}: {said}");
+        assert!(!said.contains("chain/books"), "{line}: {said}");
+    }
+    assert!(!shop.verb(["store", "ls"]).await.stderr.contains("undelivered"));
+}

@@ -63,6 +63,9 @@ pub struct StoreInfo {
     /// Its origin, if it was set aside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptCopyInfo>,
+    /// The number of messages that wait in its outbox, if there are any and no app declares it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undelivered: Option<u64>,
     /// The size of the data.
     #[serde(flatten)]
     pub size: StoreSize,

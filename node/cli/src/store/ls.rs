@@ -81,6 +81,9 @@ pub(super) struct Row {
     /// Its origin, if it was set aside.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept: Option<KeptCopyInfo>,
+    /// The number of messages that wait in its outbox, if there are any and no app declares it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undelivered: Option<u64>,
     /// The store's identity, in the rows of its home or its replicas.
     #[serde(flatten)]
     identity: Option<StoreIdentity>,
@@ -142,6 +145,7 @@ impl Ls {
         let problems: BTreeSet<&String> =
             elected().chain(&replicated).filter_map(|one| one.problem.as_ref()).collect();
         problems.iter().for_each(|problem| eprintln!("wattle: {}", shown(problem)));
+        warn_of_undelivered(&rows, &nodes);
         if self.node.json {
             let plain = declared_stores(&client, &[("replicas", "false"), ("all", "true")]).await?;
             add_identities(&mut rows, plain.iter().chain(&replicated));
@@ -264,6 +268,7 @@ pub(super) async fn stored(
                      other_replicas,
                      office_copy,
                      kept,
+                     undelivered,
                  }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
@@ -283,6 +288,7 @@ pub(super) async fn stored(
                         other_replicas,
                         office_copy,
                         kept,
+                        undelivered,
                         identity: None,
                         replica: None,
                     }
@@ -293,6 +299,20 @@ pub(super) async fn stored(
     }
     failed.sort();
     Ok((rows, failed))
+}
+
+/// Names the messages that wait in the stores of `rows` which no app declares.
+pub(super) fn warn_of_undelivered(rows: &[Row], nodes: &NodesReply) {
+    let names = nodes.names();
+    for row in rows {
+        let Some(count) = row.undelivered else { continue };
+        let wait = if count == 1 { "message waits" } else { "messages wait" };
+        eprintln!(
+            "wattle: {count} {wait} in `{}` on node {}, undelivered until an app declares it as its outbox again",
+            row.store,
+            names.short(row.node)
+        );
+    }
 }
 
 /// Adds its role to the row of each replica, and a row for each replica whose node has not listed it.
@@ -382,6 +402,7 @@ impl Row {
             other_replicas: Vec::new(),
             office_copy: None,
             kept: None,
+            undelivered: None,
             identity: None,
             replica,
         }

@@ -18,7 +18,7 @@ use wattle_node_api::{
     RecordDeletion, RosterSiteInfo, StoreState, last_write_text,
 };
 
-use super::ls::{Row, stored, stored_in};
+use super::ls::{Row, stored, stored_in, warn_of_undelivered};
 use super::sites::{StoreScope, closed_namesake, in_roster};
 use super::{bytes, find_node, is_there, name_unanswered, office_copy};
 use crate::NodeArgs;
@@ -118,6 +118,7 @@ impl Rm {
             self.store
         );
         let names = nodes.names();
+        warn_of_undelivered(&rows, &nodes);
         self.confirm(&format!("deletes `{}` permanently", self.store), &rows, &nodes)?;
         for row in rows.iter().filter(|row| row.only_copy && self.yes) {
             eprintln!(

@@ -26,6 +26,7 @@ pub(crate) struct FolderReader {
     pub(crate) check: fn(&str, &Path, &IsCancelled) -> Result<Vec<Damage>>,
     pub(crate) repair: fn(&str, &Path, &IsCancelled) -> Result<()>,
     pub(crate) count: fn(&Path) -> Result<u64>,
+    pub(crate) count_undelivered: fn(&Path) -> Result<u64>,
 }
 
 /// A file of a store, classified by the way a backup copies it.
@@ -142,6 +143,11 @@ pub fn database_files(root: &Path) -> io::Result<Vec<String>> {
         .map(|name| format!("{name}/{}", sql::files::FILE))
         .filter(|file| fs::metadata(root.join(file)).is_ok_and(|found| found.len() > 0))
         .collect())
+}
+
+/// The number of messages that wait in the outboxes of a store.
+pub fn count_undelivered(root: &Path) -> Result<u64> {
+    folders(root)?.iter().map(|(folder, format)| (format.count_undelivered)(folder)).sum()
 }
 
 /// The number of rows or objects.

@@ -23,6 +23,7 @@ pub(crate) const FORMAT: FileFormat = FileFormat {
         check: sqlite::check,
         repair: sqlite::repair,
         count: sqlite::count_rows,
+        count_undelivered: sqlite::count_undelivered,
     }),
     #[cfg(not(feature = "sqlite"))]
     reader: None,

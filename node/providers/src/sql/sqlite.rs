@@ -39,7 +39,7 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, S
 use wattle_node_storage::state::StoreGate;
 
 pub(super) use self::applied::{AppliedDatabases, applied_files};
-pub(super) use self::check::{check, count_rows, is_database, repair};
+pub(super) use self::check::{check, count_rows, count_undelivered, is_database, repair};
 use self::connection::Guarded;
 pub use self::copy::open as open_file;
 pub(super) use self::copy::{SqlSnapshot, check_sql_copy, checkpoint};

@@ -8,7 +8,7 @@ use wattle_contracts::record::{HomeRole, OfflineSite, StoreInstance, StoreSite};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_node_api::{OfficeCopy, StoreInfo, StoreState};
 use wattle_node_local::store_report::StoreSize;
-use wattle_node_providers::backends::count_entries;
+use wattle_node_providers::backends::{count_entries, count_undelivered};
 use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 
 use super::StoreAdmin;
@@ -74,6 +74,7 @@ impl StoreAdmin {
                 other_replicas: Vec::new(),
                 office_copy: None,
                 kept: None,
+                undelivered: None,
                 size,
             });
         }
@@ -115,6 +116,7 @@ impl StoreAdmin {
                 other_replicas: Vec::new(),
                 office_copy: None,
                 kept: None,
+                undelivered: None,
                 size,
             });
         }
@@ -135,6 +137,7 @@ impl StoreAdmin {
                     other_replicas: Vec::new(),
                     office_copy: None,
                     kept: None,
+                    undelivered: None,
                     size,
                 });
             }
@@ -144,6 +147,7 @@ impl StoreAdmin {
         self.mark_kept_copies(&mut stores);
         self.mark_groups_of_one(&desired, &mut stores);
         self.add_other_replicas(&mut stores)?;
+        self.add_undelivered(&mut stores).await?;
         // Only a move or a switch hands over the data of an elected store, and both leave a record.
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
             let is_elected = desired.elected_store(&info.store).is_some()
@@ -172,8 +176,20 @@ impl StoreAdmin {
             size: copy.size,
             office_copy: Some(copy),
             kept: None,
+            undelivered: None,
         }));
         Ok(stores)
+    }
+
+    /// Counts the messages in the stores that no app declares. No log reads those, so nothing else tells of them.
+    async fn add_undelivered(&self, stores: &mut [StoreInfo]) -> Result<()> {
+        for info in stores.iter_mut().filter(|info| info.state == StoreState::Undeclared) {
+            let folder = self.provider_files.of(info.kept_as.as_ref().unwrap_or(&info.store));
+            // A store that can't be read was logged when its entries were counted.
+            let counted = tokio::task::spawn_blocking(move || count_undelivered(&folder)).await?;
+            info.undelivered = counted.ok().filter(|count| *count > 0);
+        }
+        Ok(())
     }
 
     /// The role of the copy of an offline site's store. It is an old one once bundles no longer replace it.
@@ -241,6 +257,7 @@ impl StoreAdmin {
                 other_replicas: Vec::new(),
                 office_copy: None,
                 kept: None,
+                undelivered: None,
                 size: data.map(|data| data.size).unwrap_or_default(),
             });
         }

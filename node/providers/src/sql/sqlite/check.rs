@@ -153,6 +153,20 @@ pub(crate) fn count_rows(folder: &Path) -> Result<u64> {
     count(&source).or_else(|error| source.check_settled().map_err(Into::into).and(Err(error)))
 }
 
+/// The messages in the outbox that are yet to be delivered.
+pub(crate) fn count_undelivered(folder: &Path) -> Result<u64> {
+    let connection = connect(&Source::of(&folder.join(FILE))?)?;
+    let mut messages = 0;
+    for table in crate::sql::UNDELIVERED_TABLES {
+        if connection.table_exists(None, table)? {
+            let count = format!("SELECT count(*) FROM {table}");
+            messages +=
+                connection.query_row(&count, [], |row| row.get::<_, i64>(0))?.unsigned_abs();
+        }
+    }
+    Ok(messages)
+}
+
 fn count(source: &Source) -> Result<u64> {
     const TABLES: &str = "SELECT name FROM pragma_table_list \
                           WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT GLOB 'sqlite_*'";
