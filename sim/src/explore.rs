@@ -53,6 +53,20 @@ pub fn explore(
     explore_faults(scenario, plan, |seed| swarm(scenario, seed), done)
 }
 
+/// Runs the first seed without random faults, and returns it unless it passes. Invariants also hold where no work gets
+/// done, so exploring such a scenario would prove nothing.
+pub fn failing_without_faults(scenario: &Scenario, plan: &ExplorationPlan) -> Option<FailingSeed> {
+    let seed = plan.first;
+    let outcome = attempt(scenario, plan, seed, Vec::new(), false);
+    (!outcome.has_passed()).then(|| FailingSeed {
+        seed,
+        outcome,
+        before: 0,
+        kept: Vec::new(),
+        faults: Vec::new(),
+    })
+}
+
 /// Like [`explore`], but takes each seed's faults from `draw` instead of [`swarm`].
 pub fn explore_faults(
     scenario: &Scenario,

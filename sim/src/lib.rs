@@ -15,6 +15,7 @@ pub mod explore;
 mod machine;
 pub mod mutant;
 pub mod oracle;
+pub mod outside;
 pub mod queue;
 pub mod report;
 pub mod rng;
@@ -26,7 +27,8 @@ pub mod stores;
 pub mod trace;
 pub mod wasm;
 
-pub use machine::{Behaviour, Fidelity, GossipBy, OutsideHost, Settings};
-pub use run::{Options, RunOutcome, run};
+pub use machine::{Behaviour, Fidelity, GossipBy, Settings};
+pub use outside::OutsideHost;
+pub use run::{Options, RunOutcome, RunResult, run};
 pub use scenario::Scenario;
 pub use simulated_mesh::SimulatedMesh;

@@ -6,6 +6,7 @@
 
 mod authorize;
 mod backlog;
+mod brokers;
 mod bundles;
 mod calls;
 mod connections;
@@ -37,7 +38,7 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::message::{Group, MessageId};
 use wattle_contracts::record::{RecordBody, RecordKey, StoreInstance};
@@ -53,18 +54,20 @@ use wattle_mesh_core::replicator::Replicator;
 use wattle_mesh_core::time::Time;
 
 use crate::mutant::Mutant;
+use crate::outside::Caller;
 use crate::rng::Seeded;
 use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::gossip::{GossipTransport, StandInMessage};
+use crate::simulated_mesh::observation::Observation;
 use crate::simulated_mesh::ticks::Ticks;
 use crate::wasm::{Guests, StoreServer};
+pub(crate) use authorize::spend;
 pub(crate) use calls::Calling;
 pub(crate) use frame::{SimFrame, answer_size};
 pub(crate) use homes::WitnessMessage;
 pub(crate) use replicas::{CopiedState, Lineages, ReplicaFrame, StoreChanges};
 pub(crate) use requests::Asking;
-pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
 
 /// The context that a machine receives with each input.
@@ -77,6 +80,8 @@ pub(crate) struct Cx<'a> {
     pub(crate) age: outbox::OutboxTime,
     /// The durable contents of its disk.
     pub(crate) disk: &'a DiskContents,
+    /// The node and the true time, for the scripts of the outside.
+    pub(crate) caller: Caller,
     pub(crate) rng: &'a mut Seeded,
     pub(crate) out: &'a mut Vec<Effect>,
 }
@@ -84,6 +89,15 @@ pub(crate) struct Cx<'a> {
 impl Cx<'_> {
     pub(crate) fn happens(&mut self, what: SimEvent) {
         self.out.push(Effect::Happens(what));
+    }
+
+    pub(crate) fn observes(&mut self, what: Observation) {
+        self.happens(SimEvent::Observed(Box::new(what)));
+    }
+
+    /// Reports an attempt of `component` that can't be simulated.
+    fn lacks(&mut self, component: &ComponentId, what: impl Into<String>) {
+        self.observes(Observation::Unsimulated { component: component.clone(), what: what.into() });
     }
 
     pub(crate) fn wake(&mut self, at: Time, what: Wake) {
@@ -226,7 +240,7 @@ pub(crate) struct Machine {
     replicator: Replicator<(), ()>,
     /// The time of the replicator's next wake-up.
     replicator_wakes: Time,
-    pub(crate) desired: DesiredState,
+    pub(crate) desired: Arc<DesiredState>,
     subscriptions: outbox::Subscriptions,
     meters: Meters,
     scheduler: scheduler::SimScheduler,
@@ -236,6 +250,8 @@ pub(crate) struct Machine {
     serving: serve::Serving,
     shutdown: Option<shutdown::Shutdown>,
     messages: messages::Messages,
+    /// The providers to whose brokers it is connected.
+    brokers: BTreeSet<ComponentId>,
     backlog: backlog::SimBacklog,
     outcomes: outcomes::SimOutcomes,
     receiving: receive::Receiving,
@@ -311,7 +327,7 @@ impl Machine {
             bridge_terms: 0,
             replicator,
             replicator_wakes: Time::NEVER,
-            desired: DesiredState::default(),
+            desired: Arc::default(),
             subscriptions: outbox::Subscriptions::default(),
             meters: Meters::default(),
             scheduler: scheduler::SimScheduler::default(),
@@ -321,6 +337,7 @@ impl Machine {
             serving: serve::Serving::default(),
             shutdown: None,
             messages: messages::Messages::load(kept, settings.outbox.clone(), cx.wall),
+            brokers: BTreeSet::new(),
             backlog: backlog::SimBacklog::default(),
             outcomes: outcomes::SimOutcomes::default(),
             receiving: receive::Receiving::load(kept),

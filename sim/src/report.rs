@@ -9,18 +9,19 @@ mod topology;
 
 use std::fmt::Write as _;
 
-use crate::run::RunOutcome;
+use crate::run::{RunOutcome, RunResult, Verdict};
 use crate::scenario::Scenario;
 
 /// Renders the report.
 pub fn html(scenario: &Scenario, outcome: &RunOutcome) -> String {
     let mut body = String::new();
     let broken: usize = outcome.verdicts.iter().filter(|v| !v.breaches.is_empty()).count();
-    let verdict = match broken {
+    let invariants = match broken {
         0 => "<p class=\"good\">All checked invariants held.</p>".to_string(),
         1 => "<p class=\"bad\">1 invariant was violated.</p>".to_string(),
         count => format!("<p class=\"bad\">{count} invariants were violated.</p>"),
     };
+    let verdict = verdict(&outcome.verdict) + &invariants;
     let _ = write!(
         body,
         "<h1>{}</h1><p class=\"about\">{}</p>{verdict}<p class=\"small\">A simulation in virtual time: \
@@ -49,6 +50,20 @@ pub fn html(scenario: &Scenario, outcome: &RunOutcome) -> String {
 
 fn section(body: &mut String, title: &str, inside: &str) {
     let _ = write!(body, "<section><h2>{title}</h2>{inside}</section>");
+}
+
+/// The result of the run, with its reasons.
+fn verdict(verdict: &Verdict) -> String {
+    let (class, sentence) = match verdict.result {
+        RunResult::Passed => ("good", "The run has passed."),
+        RunResult::Inconclusive => ("bad", "The run is inconclusive."),
+        RunResult::Failed => ("bad", "The run has failed."),
+    };
+    let mut html = format!("<p class=\"{class}\">{sentence}</p>");
+    for reason in &verdict.reasons {
+        let _ = write!(html, "<p>{}</p>", text(&reason.to_string()));
+    }
+    html
 }
 
 fn verdicts(outcome: &RunOutcome) -> String {

@@ -4,12 +4,15 @@ mod active_faults;
 mod couriers;
 mod record;
 mod timeline;
+mod verdict;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::record::RecordKey;
 use wattle_mesh_core::time::Time;
 
 use self::active_faults::ActiveFaults;
@@ -18,6 +21,10 @@ pub use self::couriers::Journey;
 use self::record::Recorder;
 pub use self::record::{Leader, Line, MeshSample, SingleResponse, StatusChange};
 use self::timeline::{Act, Timeline};
+use self::verdict::Judge;
+pub use self::verdict::{Reason, RunResult, Verdict, WorkCount};
+pub use self::work::Exchanges;
+use self::work::{Awaited, Task, Work};
 use crate::machine::{Fidelity, Settings};
 use crate::mutant::Mutant;
 use crate::oracle::{Jury, RuleVerdict, Scene};
@@ -59,6 +66,12 @@ pub struct RunOutcome {
     pub events: u64,
     /// The duration of the run, in virtual seconds.
     pub virtual_seconds: u64,
+    /// The result of the whole run, with its reasons.
+    #[serde(flatten)]
+    pub verdict: Verdict,
+    /// The requests that scripted hosts and brokers got, by name and kind.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outside: BTreeMap<String, BTreeMap<String, Exchanges>>,
     /// The result of each oracle.
     pub verdicts: Vec<RuleVerdict>,
     /// The names of the nodes.
@@ -135,6 +148,11 @@ pub struct Counts {
 }
 
 impl RunOutcome {
+    /// Whether the run has passed: its invariants held, and its work got done.
+    pub fn has_passed(&self) -> bool {
+        self.verdict.result == RunResult::Passed
+    }
+
     /// Whether every invariant held.
     pub fn is_good(&self) -> bool {
         self.verdicts.iter().all(|verdict| verdict.breaches.is_empty())
@@ -175,7 +193,7 @@ pub fn run(
         run.until(Time::since_start(scenario.run));
         run.end();
     }
-    run.outcome(seed)
+    run.outcome(seed, options.code.is_some(), is_over)
 }
 
 /// The nodes on which each new component version fails to start.
@@ -203,6 +221,7 @@ struct Run<'a> {
     couriers: Couriers,
     jury: Jury,
     recorder: Recorder,
+    work: Work,
     up: Vec<Option<Time>>,
 }
 
@@ -253,6 +272,7 @@ impl<'a> Run<'a> {
             couriers: Couriers::default(),
             jury: Jury::new(scenario),
             recorder: Recorder::default(),
+            work: Work::default(),
         }
     }
 
@@ -269,6 +289,7 @@ impl<'a> Run<'a> {
                 SimEvent::Stopped { .. } => self.set_up(event.node, None),
                 _ => {}
             }
+            self.work.see(&event, self.scenario);
             let is_first = self.ask(|jury, scene| jury.see(&event, scene));
             self.recorder.see(event, &self.mesh);
             if is_first {
@@ -363,7 +384,13 @@ impl<'a> Run<'a> {
         let Some(declared) = self.scenario.apps.get(index) else { return };
         let on = declared.on.iter().find(|number| self.mesh.is_up(*number));
         match on {
-            Some(number) => _ = self.mesh.declare(number, &declared.app, &declared.update),
+            Some(number) => {
+                let name = &declared.app.name;
+                self.mesh.declare(number, &declared.app, &declared.update);
+                let awaited = Awaited::Record(number, RecordKey::App(name.clone()));
+                self.work.step(Task::Apply(index), on, Ok(awaited), &self.mesh);
+                self.work.declared.insert(name.clone(), index);
+            }
             // No node is up to accept it, so retry shortly.
             None => {
                 let later = self.mesh.now().plus(Duration::from_secs(1));
@@ -374,17 +401,17 @@ impl<'a> Run<'a> {
 
     fn load(&mut self, index: usize) {
         let Some(load) = self.scenario.load.get(index) else { return };
-        let Some(every) = load.every else {
+        if load.every.is_none() {
             self.recorder.keep_placement(&self.mesh);
-            let call = self.mesh.next_call_number();
-            timeline::do_load(&mut self.mesh, load);
-            // No call is made if all nodes of the load are down.
-            if self.mesh.next_call_number() > call {
-                self.recorder.single_requests.insert(call, index);
-            }
-            return;
-        };
-        timeline::do_load(&mut self.mesh, load);
+        }
+        let on = timeline::node_for(&mut self.mesh, load);
+        let begun = on.clone().and_then(|on| timeline::do_load(&mut self.mesh, on, &load.what));
+        if let (Ok(Awaited::Call(call)), None) = (&begun, load.every) {
+            self.recorder.single_requests.insert(*call, index);
+        }
+        self.work.step(Task::Load(index), on.ok(), begun, &self.mesh);
+
+        let Some(every) = load.every else { return };
         let now = self.mesh.now();
         let next = timeline::next_load(now, every, self.mesh.rng());
         if next.elapsed() < load.until {
@@ -392,7 +419,10 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn outcome(self, seed: u64) -> RunOutcome {
+    fn outcome(self, seed: u64, has_code: bool, is_over: bool) -> RunOutcome {
+        let verdicts = self.jury.verdicts(self.scenario);
+        let verdict =
+            Judge::new(self.scenario, &self.mesh, &self.work, has_code).verdict(&verdicts, is_over);
         let traffic = self.mesh.traffic();
         let nodes = (0..self.mesh.len()).map(|n| self.mesh.name_of(n).to_string());
         let bytes = Bytes {
@@ -407,7 +437,9 @@ impl<'a> Run<'a> {
             trace: self.mesh.trace().to_string(),
             events: self.mesh.events(),
             virtual_seconds: self.mesh.now().elapsed().as_secs(),
-            verdicts: self.jury.verdicts(self.scenario),
+            verdict,
+            outside: self.work.outside,
+            verdicts,
             nodes: nodes.collect(),
             bytes,
             node_bytes: (0..self.mesh.len()).map(|n| self.mesh.bytes_of(n)).collect(),

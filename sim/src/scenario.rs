@@ -7,17 +7,19 @@ mod courier;
 mod fault;
 mod migrations;
 mod nodes;
+mod outside;
 mod parse;
 mod quantity;
 mod raw;
 mod request;
+mod work_name;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wattle_contracts::id::{ComponentId, LocalName, Subject};
+use wattle_contracts::id::{AppName, ComponentId, LocalName, Subject};
 pub use wattle_contracts::manifest::ManifestError as ScenarioError;
 use wattle_contracts::manifest::{MAX_TEXT_FILE, decode, read_limited};
 use wattle_contracts::record::{App, UpdatePolicy};
@@ -25,7 +27,9 @@ use wattle_contracts::record::{App, UpdatePolicy};
 pub use self::courier::Courier;
 pub use self::fault::{Fault, FaultKind};
 pub use self::migrations::MigrationFiles;
-use crate::machine::{Behaviour, GossipBy, OutsideHost};
+pub use self::work_name::{WorkName, WorkNameError};
+use crate::machine::{Behaviour, GossipBy};
+use crate::outside::OutsideHost;
 use crate::simulated_mesh::fabric::{NetworkLink, Quality};
 use crate::simulated_mesh::nodes::NodeSet;
 use crate::simulated_mesh::{CallPlan, NodePlan, RequestPlan};
@@ -73,7 +77,7 @@ pub struct Scenario {
     pub behaviours: BTreeMap<ComponentId, Behaviour>,
     /// The components that remain stubs when real ones run.
     pub made_up: BTreeSet<ComponentId>,
-    /// The external hosts that components may call, by name.
+    /// The scripts of external hosts and brokers, by name.
     pub outside: BTreeMap<String, OutsideHost>,
     /// The workload.
     pub load: Vec<ScheduledLoad>,
@@ -134,6 +138,8 @@ pub enum LoadKind {
         size: usize,
         /// The body, if a real component reads it.
         text: Option<Arc<str>>,
+        /// The provider from whose broker it arrives, unless it is published in the mesh.
+        broker: Option<ComponentId>,
     },
     /// A change of a record: a configuration value, or the target of a link.
     Edit {
@@ -162,6 +168,15 @@ pub struct Expect {
     pub records: usize,
     /// The names of the disabled oracles.
     pub off: Vec<String>,
+    /// The work that is meant to fail.
+    pub failures: Vec<WorkName>,
+}
+
+impl Expect {
+    /// Whether the failure of `name` is expected.
+    pub(crate) fn expects(&self, name: &WorkName) -> bool {
+        self.failures.iter().any(|expected| expected.covers(name))
+    }
 }
 
 impl Default for Expect {
@@ -174,6 +189,7 @@ impl Default for Expect {
             bytes: 100_000,
             records: 10_000,
             off: Vec::new(),
+            failures: Vec::new(),
         }
     }
 }
@@ -223,6 +239,11 @@ impl Scenario {
     /// refers to.
     pub fn parse(file: &str, text: &str, read: &Read<'_>) -> Result<Self, ScenarioError> {
         parse::scenario(file, text, read, &no_download)
+    }
+
+    /// The declared versions of an app, the latest first.
+    pub(crate) fn versions_of(&self, name: &AppName) -> impl Iterator<Item = &App> {
+        self.apps.iter().rev().map(|declared| &declared.app).filter(move |app| app.name == *name)
     }
 }
 

@@ -12,8 +12,10 @@ pub mod event;
 pub mod fabric;
 mod faults;
 pub(crate) mod gossip;
+mod health;
 mod hostile;
 pub mod nodes;
+pub mod observation;
 mod pipes;
 mod plan;
 mod quic;
@@ -29,13 +31,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng as _;
-use wattle_contracts::id::{CellName, Digest, Labels, NodeId, Subject};
+use wattle_contracts::id::{CellName, ComponentId, Digest, Labels, NodeId, Subject};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::key::remembered::Remembered;
+use wattle_contracts::message::MessageId;
 use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_contracts::wire;
 use wattle_mesh_core::line::Transport;
-use wattle_mesh_core::outbox::PublishedFrom;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
@@ -52,6 +54,7 @@ use crate::machine::{
     Calling, Cx, Effect, Fidelity, Identity, Lineages, Machine, Payload, Settings, Then, Wake,
 };
 use crate::mutant::Mutant;
+use crate::outside::Caller;
 use crate::queue::Queue;
 use crate::rng::Seeded;
 use crate::trace::{Trace, micros};
@@ -330,16 +333,25 @@ impl SimulatedMesh {
         self.remembering(|mesh| mesh.with(number, |machine, cx| machine.declare(app, policy, cx)))
     }
 
-    /// Publishes a durable message at a node. False if it is down.
-    pub fn publish(&mut self, number: usize, subject: &Subject, size: usize) -> bool {
-        let message = (&PublishedFrom::operator(None), subject);
-        self.with(number, |machine, cx| _ = machine.publish(message, size, None, None, cx))
+    /// Publishes a durable message at a node, as an operator would or as it arrives from the `broker` of a provider. It
+    /// has only a size, unless a real component reads its `body`. Returns the reason if nobody will get it.
+    pub fn publish(
+        &mut self,
+        number: usize,
+        (broker, subject): (Option<&ComponentId>, &Subject),
+        size: usize,
+        body: Option<Arc<[u8]>>,
+    ) -> Result<MessageId, String> {
+        let mut published = Err("the node is down".into());
+        self.with(number, |machine, cx| {
+            published = machine.publish_from_outside((broker, subject), size, body, cx);
+        });
+        published
     }
 
-    /// Publishes a durable message with a body that a real component reads.
-    pub fn publish_body(&mut self, number: usize, subject: &Subject, body: Arc<[u8]>) -> bool {
-        let message = (&PublishedFrom::operator(None), subject);
-        self.with(number, |machine, cx| _ = machine.publish(message, 0, Some(body), None, cx))
+    /// Lets a node notice that a broker has become available or unavailable.
+    pub(crate) fn review_brokers(&mut self, number: usize) {
+        self.with(number, |machine, cx| machine.wake(Wake::Reconcile, cx));
     }
 
     /// Makes a call at a node, to `to` or along a link of `from`. Returns false if the node is down or
@@ -432,6 +444,7 @@ impl SimulatedMesh {
                 wall,
                 age: node.clocks.age(*now),
                 disk: node.disk.kept(),
+                caller: Caller { node: number, at: now.elapsed() },
                 rng,
                 out: &mut out,
             },
@@ -507,6 +520,7 @@ impl SimulatedMesh {
             SimEvent::CallEnded { call, outcome: Ok(()) } => {
                 self.trace.note_numbers(&[at, on, 3, *call]);
             }
+            SimEvent::Observed(_) => {}
             what => self.trace.note(format_args!("{at} {on} {what}"), &[]),
         }
         self.seen.push(TimedEvent { at: self.now, node, what });

@@ -13,6 +13,7 @@ mod guests;
 mod host_call_queue;
 pub(crate) mod http;
 mod possible;
+mod sockets;
 mod store;
 mod tasks;
 

@@ -16,6 +16,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use wattle_sim::explore::{self, FailingSeed};
+use wattle_sim::run::{Exchanges, Verdict};
 use wattle_sim::scenario::Fault;
 use wattle_sim::wasm::Code;
 use wattle_sim::{Fidelity, Options, RunOutcome, Scenario, report};
@@ -25,7 +26,7 @@ use super::output::{print, print_json, table};
 
 #[derive(Subcommand)]
 pub(super) enum SimVerb {
-    /// Run a scenario, and report which of the mesh's invariants held. The same seed gives the same run.
+    /// Run a scenario, and report whether its work got done and the mesh's invariants held. The same seed gives the same run.
     Run(Run),
     /// Run a scenario with many seeds and additional random faults, until an invariant is violated.
     Explore(Explore),
@@ -154,7 +155,7 @@ impl Run {
                 print(&format!("report: {}\n", file.display()))?;
             }
         }
-        Ok(if outcome.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if outcome.has_passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
@@ -208,7 +209,8 @@ impl Explore {
             code,
             broken: None,
         };
-        let found = explore::explore(&scenario, &plan, |done| bar.set_position(done));
+        let found = explore::failing_without_faults(&scenario, &plan)
+            .or_else(|| explore::explore(&scenario, &plan, |done| bar.set_position(done)));
         bar.finish_and_clear();
         let took = begun.elapsed();
         let replay = found.as_ref().map(|found| self.replay(found));
@@ -229,12 +231,10 @@ impl Explore {
             });
             let faults: String = faults.collect();
             let (left, before) = (found.kept.len(), found.before);
-            print(&format!(
-                "\n\
-                 Of {before} random faults, {left} are needed:\n\
-                 {faults}\n\
-                 To replay the run: {replay}\n"
-            ))?;
+            if before > 0 {
+                print(&format!("\nOf {before} random faults, {left} are needed:\n{faults}"))?;
+            }
+            print(&format!("\nTo replay the run: {replay}\n"))?;
         } else {
             let each = took.as_secs_f64() / self.seeds as f64;
             print(&format!(
@@ -342,7 +342,32 @@ fn outcome_text(outcome: &RunOutcome, took: Duration) -> String {
         text += "\nAnd then:\n";
         outcome.views.iter().for_each(|view| text += &format!("  {view}\n"));
     }
-    text
+    text + &verdict_text(outcome)
+}
+
+/// The work of a run, and its result with the reasons.
+fn verdict_text(outcome: &RunOutcome) -> String {
+    let mut text = String::new();
+    let Verdict { result, reasons, work } = &outcome.verdict;
+    let rows =
+        work.iter().map(|it| [it.name.clone(), it.tried.to_string(), it.succeeded.to_string()]);
+    if !work.is_empty() {
+        text += &format!("\n{}", table(["WORK", "TRIED", "SUCCEEDED"], &rows.collect::<Vec<_>>()));
+    }
+
+    let rows = outcome.outside.iter().flat_map(|(host, kinds)| {
+        kinds.iter().map(|(kind, Exchanges { answered, unanswered, last })| {
+            [host.clone(), kind.clone(), answered.to_string(), unanswered.to_string(), last.clone()]
+        })
+    });
+    if !outcome.outside.is_empty() {
+        let heading = ["OUTSIDE", "REQUEST", "ANSWERED", "UNANSWERED", "LAST"];
+        text += &format!("\n{}", table(heading, &rows.collect::<Vec<_>>()));
+    }
+
+    text += "\n";
+    reasons.iter().for_each(|reason| text += &format!("{reason}\n"));
+    text + &format!("result: {result}\n")
 }
 
 /// A time since the start of a run, such as `0:05:20` or `30d 2:00:00`.

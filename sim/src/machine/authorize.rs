@@ -15,7 +15,7 @@ use wattle_mesh_core::placement::Candidate;
 use wattle_mesh_core::routing::MeshView as _;
 use wattle_mesh_core::time::Time;
 
-use super::{Calling, Machine};
+use super::{Calling, Cx, Machine};
 use crate::mutant::Mutant;
 use crate::wasm::http::{destination, unpack_request};
 use crate::wasm::{Input, StoreCall};
@@ -178,28 +178,41 @@ impl Machine {
         spend(&mut self.meters, now, Some(origin), &call, links, bytes)
     }
 
-    /// The source of a message of `bytes` about `subject`, if `from` may publish it. Only the mesh's own subjects are simulated.
+    /// The source of a message of `bytes` about `subject`, if `from` may publish it.
     pub(super) fn authorize_publish(
         &mut self,
         from: &ComponentId,
         subject: &Subject,
         function: &str,
         bytes: usize,
-        now: Time,
+        cx: &mut Cx<'_>,
     ) -> Option<PublishedFrom> {
         let contract = ContractId::fixed("wattle", "messaging", "producer");
         let import = self.desired.import(from, &contract).ok()?;
         let asked = AccessRequest::Publish(subject);
         let call = EgressCall { source: from, contract: &contract, function, asked };
         let target = call.publish_target(&self.desired, import, subject);
-        let Ok((provider, MessageSink::Mesh, links)) = target else { return None };
-        spend(&mut self.meters, now, None, &call, links, bytes as u64).ok()?;
-        PublishedFrom::of(&self.desired, MessageOrigin::Mesh, from, provider).ok()
+        let (provider, sink, links) = target.ok()?;
+        spend(&mut self.meters, cx.now, None, &call, links, bytes as u64).ok()?;
+        let origin = match sink {
+            MessageSink::Mesh => MessageOrigin::Mesh,
+            MessageSink::Broker => MessageOrigin::Component(provider.clone()),
+            MessageSink::Component => {
+                cx.lacks(
+                    from,
+                    format!(
+                        "it publishes through the component {provider}, which is not simulated"
+                    ),
+                );
+                return None;
+            }
+        };
+        PublishedFrom::of(&self.desired, origin, from, provider).ok()
     }
 }
 
 /// Counts `call` against the first of `links` that grants it. `origin` is the node that it came from, `None` where it leaves.
-fn spend<'t>(
+pub(crate) fn spend<'t>(
     meters: &mut Meters,
     now: Time,
     origin: Option<NodeId>,

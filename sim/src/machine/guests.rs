@@ -11,7 +11,8 @@ use wattle_contracts::provider::PublishError;
 use wattle_contracts::record::{ComponentSpec, LimitSpec, ProviderKind};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    CONTRACT, DELIVERY_FUNCTION, OutboxCall, OutboxCallError, OutboxWriter, PreparedCall,
+    CONTRACT, DELIVERY_FUNCTION, MessageOrigin, OutboxCall, OutboxCallError, OutboxWriter,
+    PreparedCall,
 };
 use wattle_mesh_core::stores::Writers;
 use wattle_mesh_core::timers::Firing;
@@ -75,7 +76,13 @@ impl Machine {
                 self.ask_outside(serve, &hosts, header, request, cx);
                 return true;
             }
-            (Some(_), _) => return false,
+            (Some(_), _) => {
+                if let (Source::Component(caller), Input::Bytes(_)) = (&route.source, input) {
+                    let contract = route.contract.unversioned();
+                    cx.lacks(caller, format!("it calls {contract} of {target}, which is not simulated: set `made-up = true` for it"));
+                }
+                return false;
+            }
             (None, Input::Http(_)) => {}
             // A caller without an HTTP request expects a stub response.
             (None, _) if wasm::is_http(&route.contract) => return false,
@@ -155,8 +162,9 @@ impl Machine {
     ) -> bool {
         let Some(code) = &self.settings.code else { return false };
         let Some(component) = code.component(target, &spec) else { return false };
-        let guests =
-            self.guests.get_or_insert_with(|| Box::new(Guests::new(self.me, cx.rng.random())));
+        let guests = self.guests.get_or_insert_with(|| {
+            Box::new(Guests::new(self.me, cx.rng.random(), Arc::clone(&self.settings)))
+        });
         let outputs = guests.begin(ends, (target, component, &spec), job, &self.desired, cx.now);
         self.perform_guest_outputs(outputs, cx);
         true
@@ -165,7 +173,7 @@ impl Machine {
     /// Resumes an execution.
     pub(super) fn guest_due(&mut self, id: u64, cx: &mut Cx<'_>) {
         let Some(guests) = self.guests.as_mut() else { return };
-        let outputs = guests.resume(id, cx.now, cx.wall);
+        let outputs = guests.resume(id, (cx.now, cx.wall), cx.caller, &self.desired);
         self.perform_guest_outputs(outputs, cx);
     }
 
@@ -234,12 +242,27 @@ impl Machine {
         let subject = subject.parse::<Subject>();
         let subject = subject.map_err(|e| CallError::new(ErrorKind::NotLinked, e.to_string()))?;
         let function = if durable { "publish-durable" } else { "publish" };
-        let Some(from) = self.authorize_publish(&source, &subject, function, body.len(), cx.now)
-        else {
+        let Some(from) = self.authorize_publish(&source, &subject, function, body.len(), cx) else {
             return Err(CallError::new(ErrorKind::NotAllowed, "no link lets it publish that"));
         };
         if !durable {
-            return Err(CallError::new(ErrorKind::Internal, "only durable messages are rehearsed"));
+            let MessageOrigin::Component(provider) = &from.origin else {
+                cx.lacks(
+                    &source,
+                    "it publishes live messages in the mesh, which are not simulated",
+                );
+                return Err(CallError::new(
+                    ErrorKind::Internal,
+                    "only durable messages are rehearsed",
+                ));
+            };
+            if !self.reaches_broker(&from, &subject) {
+                let why = format!("no node is connected to the broker of {provider}");
+                return Err(CallError::new(ErrorKind::Unreachable, why));
+            }
+            self.send_to_broker(provider, (subject.as_str(), &body), cx);
+            self.answer_guest(asked_by, Ok(Vec::new()), cx);
+            return Ok(());
         }
         if !databases.is_empty() {
             let new = || OutboxWriter::new(cx.rng.random());
@@ -253,7 +276,7 @@ impl Machine {
                 return Ok(());
             }
         }
-        if !self.publish((&from, &subject), 0, Some(body.into()), Some(asked_by), cx) {
+        if self.publish((&from, &subject), 0, Some(body.into()), Some(asked_by), cx).is_err() {
             self.guest_published(asked_by, None, cx);
         }
         Ok(())
@@ -278,7 +301,7 @@ impl Machine {
         if size > MAX_BODY {
             return Err(PublishError::TooLarge("the message is too large".into()).into());
         }
-        self.authorize_publish(source, subject, message.function, size, cx.now)
+        self.authorize_publish(source, subject, message.function, size, cx)
             .ok_or_else(|| not_allowed("no link lets it publish that".into()))?;
         let is_partial = self.node.cell_plan().is_leaf;
         self.message_router()

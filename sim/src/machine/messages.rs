@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{CellName, NodeId, Subject};
+use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, Group, GroupSite, MessageId, Published};
 use wattle_contracts::record::{RecordBody, Retries};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::outbox::{
     Accepted, Action, Batch, Bodies, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT,
-    DISK_RETRY_DELAY, Gap, MessageRouter, NewMessage, Outbox, OutboxTime, PublishedFrom, Reach,
-    Routes, SendOutcome, Sending, Settled, SiteDirectory, SitePublishError, Subscriptions,
-    call_header, logged_providers,
+    DISK_RETRY_DELAY, Gap, MessageOrigin, MessageRouter, NewMessage, Outbox, OutboxTime,
+    PublishedFrom, Reach, Routes, SendOutcome, Sending, Settled, SiteDirectory, SitePublishError,
+    Subscriptions, call_header, logged_providers,
 };
 use wattle_mesh_core::statement::Runs;
 use wattle_mesh_core::time::Time;
@@ -112,7 +112,9 @@ impl Reach for ReachNow<'_> {
 
     fn serving(&self, group: &Group) -> Vec<NodeId> {
         let Self(machine) = self;
-        machine.message_router().serving(group, &machine.node, |component| machine.runs(component))
+        machine
+            .message_router()
+            .serving(group, &machine.node, |handler| machine.takes_messages(handler))
     }
 
     fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
@@ -163,20 +165,59 @@ impl Machine {
         }
     }
 
+    /// Publishes a message of a scenario: an operator's, or one from the `broker` of a provider. Returns the reason if
+    /// nobody will get it.
+    pub(crate) fn publish_from_outside(
+        &mut self,
+        (broker, subject): (Option<&ComponentId>, &Subject),
+        size: usize,
+        body: Option<Arc<[u8]>>,
+        cx: &mut Cx<'_>,
+    ) -> Result<MessageId, String> {
+        let from = match broker {
+            Some(provider) => {
+                let origin = MessageOrigin::Broker { provider: provider.clone(), is_own: false };
+                PublishedFrom::of(&self.desired, origin, provider, provider)
+                    .map_err(|why| why.to_string())?
+            }
+            None => PublishedFrom::operator(self.site_to_address(subject)),
+        };
+
+        let is_unheard = ReachNow(self).recipients(&from, subject).is_ok_and(|all| all.is_empty());
+        let id = self.publish((&from, subject), size, body, None, cx)?;
+        match broker {
+            _ if !is_unheard => Ok(id),
+            Some(provider) => Err(format!(
+                "nothing subscribes to it with `from = \"{}\"`, or over a bridge",
+                provider.name
+            )),
+            None => Err("nothing subscribes to it in the mesh".into()),
+        }
+    }
+
+    /// This node's site, if an operator here has to address it, because the node knows no others.
+    fn site_to_address(&self, subject: &Subject) -> Option<GroupSite> {
+        let to_all = ReachNow(self).recipients(&PublishedFrom::operator(None), subject);
+        let Err(SitePublishError::UnknownSites(group)) = to_all else { return None };
+        let label = self.subscriptions.per(self.subscriptions.component(&group)?)?;
+        GroupSite::of(label, &self.labels)
+    }
+
     /// Publishes a message of this size, or with this body, for which the component `asked_by` waits. Returns
-    /// false if it is refused.
-    pub(crate) fn publish(
+    /// the reason if it is refused.
+    pub(super) fn publish(
         &mut self,
         (from, subject): (&PublishedFrom, &Subject),
         size: usize,
         body: Option<Arc<[u8]>>,
         asked_by: Option<(u64, u64)>,
         cx: &mut Cx<'_>,
-    ) -> bool {
-        let Ok(set) = ReachNow(self).recipients(from, subject) else {
+    ) -> Result<MessageId, String> {
+        let refuse = |why: &dyn std::fmt::Display, cx: &mut Cx<'_>| {
             cx.happens(SimEvent::PublishRefused);
-            return false;
+            why.to_string()
         };
+        let set = ReachNow(self).recipients(from, subject).map_err(|why| refuse(&why, cx))?;
         let groups: Vec<Group> = set.iter().cloned().collect();
         let config = &self.settings.outbox;
         let through = self.subscriptions.limits_for(from.through.clone(), subject, &set, config);
@@ -211,11 +252,9 @@ impl Machine {
                 (sequence.map(accepted), Some(size))
             }
         };
-        let Ok(Accepted { sequence, body, through, groups: held, row, is_awaited }) = accepted
-        else {
-            cx.happens(SimEvent::PublishRefused);
-            return false;
-        };
+        let Accepted { sequence, body, through, groups: held, row, is_awaited } =
+            accepted.map_err(|why| refuse(&why, cx))?;
+        let id = MessageId { publisher: self.me, sequence };
 
         let mut ops: Vec<Op> =
             row.map(|(key, value)| Op::LogEntry(key, Some(value))).into_iter().collect();
@@ -232,7 +271,6 @@ impl Machine {
             });
         }
         if ops.is_empty() || !is_awaited {
-            let id = MessageId { publisher: self.me, sequence };
             cx.happens(SimEvent::Published { id, groups: groups.clone() });
             asked_by
                 .into_iter()
@@ -251,7 +289,7 @@ impl Machine {
             };
             cx.out.push(Effect::Write { ops, then });
         }
-        true
+        Ok(id)
     }
 
     /// Handles the end of a write of messages for which no publisher waits.

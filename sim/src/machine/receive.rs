@@ -19,6 +19,7 @@ use crate::mutant::Mutant;
 use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
+use crate::simulated_mesh::observation::Observation;
 use crate::wasm::{Message, MessageBatch};
 
 /// The inbox of a node, and the deliveries that are being handled.
@@ -174,9 +175,10 @@ impl Machine {
         let forgotten = self.is_broken(Mutant::HandleAgain).then(Inbox::default);
         let Some(one) = self.receiving.deliveries.get(&id) else { return };
         let component = one.component.clone();
+        let broker = self.broker_behind(&component);
         let conditions = Conditions {
             is_awaited: !matches!(one.answers, Whom::Nobody),
-            is_available: self.runs(&component) && !self.is_stopping(),
+            is_available: self.takes_messages(&component) && !self.is_stopping(),
         };
         let Receiving { inbox, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };
@@ -203,6 +205,10 @@ impl Machine {
             Ok(first) => first,
             Err(error) => return self.handled_with(id, Err(error), cx),
         };
+        if let Some(provider) = broker {
+            let takes = self.send_to_broker(&provider, (&first.subject, &first.body), cx);
+            return cx.wake(cx.now.plus(takes), Wake::Handle(id));
+        }
         let followers = handling.followers().map(open).map_while(Result::ok).collect();
         let batch = Arc::new(MessageBatch::new(first, followers));
         one.batch = Some(Arc::clone(&batch));
@@ -225,6 +231,8 @@ impl Machine {
 
     /// Handles a component's result for a message.
     pub(super) fn handled_with(&mut self, id: u64, result: Result<(), CallError>, cx: &mut Cx<'_>) {
+        let handler = self.receiving.deliveries.get(&id).map(|one| &one.component);
+        let is_subscriber = handler.is_some_and(|handler| self.broker_behind(handler).is_none());
         let Receiving { inbox, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };
         let outcome = match one.batch.take() {
@@ -232,6 +240,11 @@ impl Machine {
             None => result.into(),
         };
         let Some(last) = one.handling.batch_ended(outcome) else { return self.begin_next(id, cx) };
+        if is_subscriber {
+            let subject = one.handling.subject();
+            let failure = last.as_ref().err().map(|error| format!("`{subject}`: {error}"));
+            cx.observes(Observation::Delivery { group: one.handling.group().clone(), failure });
+        }
         if let Err(error) = last {
             one.handling.not_handled(&error);
         } else if let Some(remembered) = one.handling.handled(inbox) {

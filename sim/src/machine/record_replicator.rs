@@ -1,11 +1,13 @@
 //! Drives the replicator of `mesh::core` on the simulated disk, and reports record changes to the oracles.
 
+use std::sync::Arc;
+
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{
     Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues,
-    StoreEpochs,
+    StoreEpochs, TimerRuns,
 };
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::Subscriptions;
@@ -18,6 +20,7 @@ use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
 use crate::simulated_mesh::disk::Op;
 use crate::simulated_mesh::event::SimEvent;
+use crate::simulated_mesh::observation::Observation;
 
 impl Machine {
     /// The records, unless the disk has failed.
@@ -77,7 +80,7 @@ impl Machine {
         let records = records.map(|record| &**record);
         let desired =
             DesiredState::of_node(Some(self.me), records, &self.labels, |app| self.in_force(app));
-        self.desired = desired.after(&self.desired, now);
+        self.desired = Arc::new(desired.after(&self.desired, now));
         self.refresh_subscriptions();
         self.declare_timers();
     }
@@ -230,6 +233,10 @@ impl Machine {
                     let current = self.records().and_then(|set| set.get(&key));
                     let version = current.map(|record| record.version);
                     let is_tombstone = current.is_some_and(|record| record.is_tombstone());
+                    let own = current.filter(|record| record.version.writer == self.me);
+                    if let Some(runs) = own.and_then(|record| TimerRuns::of(record)) {
+                        cx.observes(Observation::Timers(runs));
+                    }
                     declares |= matches!(key, RecordKey::App(_) | RecordKey::Link(_));
                     declares |= HomeClaims::is_key(&key) || OfflineSite::cell_of(&key).is_some();
                     declares |= SiteValues::site_of(&key).or_else(|| Site::site_of(&key)).is_some();

@@ -4,14 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use wattle_contracts::call::{CallHeader, ErrorKind};
+use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{Digest, LabelCondition as _, LabelSelector};
 use wattle_contracts::record::hosts_allow;
 
 use super::calls::Calling;
 use super::{Cx, Machine, Wake};
+use crate::outside::{Outage, Reply, unscripted_host, unscripted_request};
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
+use crate::simulated_mesh::observation::Observation;
 use crate::wasm::http::{destination, pack_response, unpack_request, unpack_response};
 use crate::wasm::{CallResults, Input};
 
@@ -25,19 +27,6 @@ pub(crate) struct Asking {
     /// The encoded request.
     pub(crate) packed: Arc<[u8]>,
     pub(crate) time: Duration,
-}
-
-/// A stub of a host outside the mesh.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OutsideHost {
-    /// The status of each of its responses.
-    pub status: u16,
-    /// The body.
-    pub body: String,
-    /// Its response time, including the round trip.
-    pub takes: Duration,
-    /// The probability that it is unreachable, in millionths.
-    pub fails_ppm: u32,
 }
 
 impl Machine {
@@ -61,24 +50,42 @@ impl Machine {
         self.call(calling, cx);
     }
 
-    /// Reports the gateway's response when real components run: the component's response, or the one for an error.
+    /// Reports the end of a call or request from outside. A request gets a status when real components run: the
+    /// component's, or the one for an error.
     pub(super) fn responded(
         &self,
         calling: &Calling,
         outcome: &Result<CallResults, ErrorKind>,
         cx: &mut Cx<'_>,
     ) {
-        let is_asked_outside = calling.from.is_none() && matches!(calling.input, Input::Http(_));
-        if !is_asked_outside || self.settings.code.is_none() {
-            return;
+        let call = calling.call;
+        let mut failure = outcome.as_ref().err().map(ToString::to_string);
+        match (&calling.input, outcome) {
+            (Input::Http(_), _) if calling.from.is_none() && self.settings.code.is_some() => {
+                let response = outcome.as_ref().map(|bytes| unpack_response(bytes));
+                let (status, body) = match response {
+                    Ok(Ok(response)) => (response.status().as_u16(), Digest::of(response.body())),
+                    Ok(Err(error)) => (error.kind.http_status(), Digest::of(b"")),
+                    Err(kind) => (kind.http_status(), Digest::of(b"")),
+                };
+                cx.happens(SimEvent::Responded { call, status, body });
+                // A stub has no response of its own.
+                if status >= 400 && !outcome.as_ref().is_ok_and(|bytes| bytes.is_empty()) {
+                    failure = Some(format!("status {status}"));
+                }
+            }
+            (Input::Text(_) | Input::Nothing, Ok(results)) => {
+                let text = String::from_utf8_lossy(results);
+                if text == "err" || text.starts_with("err(") {
+                    failure =
+                        Some(format!("it returns {}", CallError::truncate(text.into_owned())));
+                }
+            }
+            _ => {}
         }
-        let response = outcome.as_ref().map_err(|kind| *kind).map(|bytes| unpack_response(bytes));
-        let (status, body) = match response {
-            Ok(Ok(response)) => (response.status().as_u16(), Digest::of(response.body())),
-            Ok(Err(error)) => (error.kind.http_status(), Digest::of(b"")),
-            Err(kind) => (kind.http_status(), Digest::of(b"")),
-        };
-        cx.happens(SimEvent::Responded { call: calling.call, status, body });
+        if calling.asked_by.is_none() {
+            cx.observes(Observation::Call { call, failure });
+        }
     }
 
     /// Sends a component's request to an external host, if the provider allows it.
@@ -97,23 +104,62 @@ impl Machine {
         if hosts_allow(hosts, host, port, usual).is_err() {
             return self.executed_with(serve, Err(ErrorKind::NotAllowed), cx);
         }
-        // A simulation only ever reaches stub hosts.
-        let Some(there) = self.settings.outside.get(&host.to_ascii_lowercase()) else {
-            return self.executed_with(serve, Err(ErrorKind::Unreachable), cx);
-        };
-        let response = http::Response::builder().status(there.status);
-        let response = response.body(there.body.clone().into_bytes());
-        let response = response.map_err(|_| ErrorKind::Internal);
-        let response = response.and_then(|whole| pack_response(&whole).map_err(|e| e.kind));
-        let fails = draw(there.fails_ppm, cx.rng);
-        let (takes, result) = if there.takes > header.time_left {
+        let (takes, result) = self.scripted_response(&header.route.source, &request, cx);
+        let (takes, result) = if takes > header.time_left {
             (header.time_left, Err(ErrorKind::Deadline))
-        } else if fails {
-            (there.takes, Err(ErrorKind::Unreachable))
         } else {
-            (there.takes, response)
+            (takes, result)
         };
         self.set_result(serve, result);
         cx.wake(cx.now.plus(takes), Wake::Serve(serve));
+    }
+
+    /// The response of the host's script to a request of `source`, and its time.
+    fn scripted_response(
+        &self,
+        source: &Source,
+        request: &http::Request<Vec<u8>>,
+        cx: &mut Cx<'_>,
+    ) -> (Duration, Result<CallResults, ErrorKind>) {
+        let (host, port, _) = destination(request.uri());
+        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+        let unscripted = |what: String, cx: &mut Cx<'_>| {
+            if let Source::Component(component) = source {
+                cx.lacks(component, what);
+            }
+            (Duration::ZERO, Err(ErrorKind::Unreachable))
+        };
+        let Some(script) = self.settings.outside.get(&host) else {
+            return unscripted(unscripted_host(&host), cx);
+        };
+
+        let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+        let mut text = format!("{} {target}", request.method()).into_bytes();
+        if !request.body().is_empty() {
+            text.push(b'\n');
+            text.extend(request.body());
+        }
+        let fails = draw(script.fails_ppm, cx.rng).then_some(Outage::Refusal);
+        let (takes, result) =
+            match (script.outage(cx.caller).or(fails), script.reply(cx.caller, port, &text)) {
+                (Some(Outage::Refusal), _) => (script.takes, Err(ErrorKind::Unreachable)),
+                (Some(Outage::Silence), _) | (None, Some(Reply { is_silent: true, .. })) => {
+                    (Duration::MAX, Err(ErrorKind::Deadline))
+                }
+                (None, Some(reply)) => {
+                    let response = http::Response::builder().status(reply.status);
+                    let response =
+                        response.body(reply.body.fill(&text)).map_err(|_| ErrorKind::Internal);
+                    (
+                        reply.takes,
+                        response.and_then(|whole| pack_response(&whole).map_err(|e| e.kind)),
+                    )
+                }
+                (None, None) => unscripted(unscripted_request(&host, port, &text), cx),
+            };
+
+        let kind = format!("{} {}", request.method(), request.uri().path());
+        cx.observes(Observation::exchange(&host, kind, request.body(), result.is_ok()));
+        (takes, result)
     }
 }

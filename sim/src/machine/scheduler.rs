@@ -106,9 +106,12 @@ impl Machine {
         };
         let actions = reconciler.reconcile(cx.now, &inputs);
         self.perform_reconcile_actions(actions, cx);
+        let mut unavailable = self.home_problems();
+        unavailable.extend(self.connect_brokers(cx));
         let holdings = NodeHoldings {
+            brokers: self.brokers.clone(),
             stores: self.announced_stores(),
-            unavailable: self.home_problems(),
+            unavailable,
             ..Default::default()
         };
         let mut runs = self.scheduler.replicas.announcement(self.me, &self.desired, holdings);

@@ -7,8 +7,8 @@ use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_mesh_core::{outbox, records};
 use wattle_mesh_net::Timing;
 
-use super::OutsideHost;
 use crate::mutant::Mutant;
+use crate::outside::OutsideHost;
 use crate::wasm::Code;
 
 /// Settings shared by all nodes of a run.
@@ -36,7 +36,7 @@ pub struct Settings {
     pub behaviours: BTreeMap<ComponentId, Behaviour>,
     /// The nodes on which versions of components can't be started.
     pub refused: BTreeMap<Digest, BTreeSet<NodeId>>,
-    /// The external hosts that components may call, by name.
+    /// The scripts of external hosts and brokers, by name.
     pub outside: BTreeMap<String, OutsideHost>,
     /// The compiled components of the scenario's apps, if real ones are to run.
     pub code: Option<Code>,

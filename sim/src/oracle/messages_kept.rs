@@ -6,7 +6,7 @@ use wattle_contracts::message::{Group, MessageId};
 use wattle_mesh_core::time::Time;
 
 use super::{Oracle, OracleFindings, Scene};
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkName};
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 
 #[derive(Default)]
@@ -72,6 +72,7 @@ impl Oracle for MessagesKept {
                 self.findings.breach(now, *publisher, None, text);
             } else if let (Some(up), Some(calm)) = (up, calm)
                 && now >= calm.max(up).max(*at).plus(within)
+                && !scene.scenario.expect.expects(&WorkName::subscription(group))
             {
                 let why =
                     scene.mesh.machine(*publisher).and_then(|node| node.delivery_problem(group));

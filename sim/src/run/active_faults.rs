@@ -133,6 +133,7 @@ fn set(mesh: &mut SimulatedMesh, number: usize, what: &FaultKind, begins: bool) 
             }
         }
         FaultKind::Hostile => mesh.set_hostile(number, begins),
+        FaultKind::Outage { .. } => mesh.review_brokers(number),
         FaultKind::Cut { .. }
         | FaultKind::BlockUdp { .. }
         | FaultKind::Degrade { .. }

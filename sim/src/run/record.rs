@@ -117,6 +117,7 @@ impl Recorder {
     pub(super) fn see(&mut self, event: TimedEvent, mesh: &SimulatedMesh) {
         let counts = &mut self.counts;
         match &event.what {
+            SimEvent::Observed(_) => return,
             SimEvent::Acknowledged { .. } => counts.edits += 1,
             SimEvent::EditRefused { .. } => counts.edits_refused += 1,
             SimEvent::Published { groups, .. } => {
@@ -240,7 +241,7 @@ impl Recorder {
 }
 
 /// Replaces node ids in `text` with the scenario's node names.
-fn with_names(text: &str, mesh: &SimulatedMesh) -> String {
+pub(super) fn with_names(text: &str, mesh: &SimulatedMesh) -> String {
     let ids = (0..mesh.len()).filter_map(|number| Some((number, mesh.id_of(number)?.short())));
     ids.fold(text.to_owned(), |text, (number, id)| text.replace(&id, mesh.name_of(number)))
 }

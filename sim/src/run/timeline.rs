@@ -7,10 +7,11 @@ use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
 use wattle_mesh_core::time::Time;
 
 use super::couriers::Step;
+use super::work::Awaited;
 use crate::queue::Queue;
 use crate::rng::Seeded;
 use crate::scenario::{Fault, FaultKind, LoadKind, Scenario, ScheduledLoad};
-use crate::simulated_mesh::SimulatedMesh;
+use crate::simulated_mesh::{CallPlan, SimulatedMesh};
 
 /// The interval between the oracles' inspections. A long run stretches it to fit `MIN_CHECKS` of them.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -115,40 +116,64 @@ pub(super) fn next_load(now: Time, every: Duration, rng: &mut Seeded) -> Time {
     now.plus(Duration::from_micros(rng.random_range(micros / 2..=micros + micros / 2)))
 }
 
-/// Performs one action of a load, on one of its running nodes.
-pub(super) fn do_load(mesh: &mut SimulatedMesh, load: &ScheduledLoad) {
-    let fits = |mesh: &SimulatedMesh, number: &usize| match &load.what {
-        LoadKind::Call(plan) => match &plan.from {
-            Some(from) => mesh.running(*number).contains(from),
-            None => mesh.is_up(*number),
-        },
-        _ => mesh.is_up(*number),
-    };
-    let honest = load.on.iter().filter(|number| !mesh.is_hostile(*number));
-    let nodes: Vec<usize> = honest.filter(|number| fits(mesh, number)).collect();
+/// Chooses the node for one action of a load, or tells why there is none.
+pub(super) fn node_for(mesh: &mut SimulatedMesh, load: &ScheduledLoad) -> Result<usize, String> {
+    let honest = load.on.iter().filter(|number| mesh.is_up(*number) && !mesh.is_hostile(*number));
+    let mut nodes: Vec<usize> = honest.collect();
     if nodes.is_empty() {
-        return;
+        return Err("none of its nodes is up".into());
     }
-    let chosen = mesh.rng().random_range(0..nodes.len());
-    let Some(number) = nodes.get(chosen).copied() else { return };
-    match &load.what {
-        LoadKind::Call(plan) => _ = mesh.call(number, plan),
-        LoadKind::Request(plan) => _ = mesh.request(number, plan),
-        LoadKind::Publish { subject, text: Some(text), .. } => {
-            _ = mesh.publish_body(number, subject, text.as_bytes().into());
+
+    let lack = match &load.what {
+        LoadKind::Call(CallPlan { from: Some(from), .. }) => {
+            nodes.retain(|number| mesh.running(*number).contains(from));
+            nodes.is_empty().then(|| format!("{from} runs on none of its nodes"))
         }
-        LoadKind::Publish { subject, size, .. } => _ = mesh.publish(number, subject, *size),
+        LoadKind::Publish { broker: Some(broker), .. } => {
+            nodes.retain(|number| {
+                mesh.machine(*number).is_some_and(|it| it.is_connected_to(broker))
+            });
+            nodes
+                .is_empty()
+                .then(|| format!("none of its nodes is connected to the broker of {broker}"))
+        }
+        _ => None,
+    };
+    match lack {
+        Some(why) => Err(why),
+        None => Ok(nodes.swap_remove(mesh.rng().random_range(0..nodes.len()))),
+    }
+}
+
+/// Begins one action of a load on a running node, or tells why that is refused.
+pub(super) fn do_load(
+    mesh: &mut SimulatedMesh,
+    number: usize,
+    what: &LoadKind,
+) -> Result<Awaited, String> {
+    let call = Awaited::Call(mesh.next_call_number());
+    let begun =
+        |is_made: bool| is_made.then_some(call).ok_or_else(|| "its node is stopping".into());
+    match what {
+        LoadKind::Call(plan) => begun(mesh.call(number, plan)),
+        LoadKind::Request(plan) => begun(mesh.request(number, plan)),
+        LoadKind::Publish { subject, size, text, broker } => {
+            let body = text.as_ref().map(|text| text.as_bytes().into());
+            mesh.publish(number, (broker.as_ref(), subject), *size, body).map(Awaited::Message)
+        }
         LoadKind::Edit { keys, deletes_ppm } => {
             let key = mesh.rng().random_range(0..*keys);
             let deletes = mesh.rng().random_range(0..1_000_000u32) < *deletes_ppm;
             let value = format!("{}", mesh.rng().random::<u64>());
-            let Ok(config) = format!("rehearsal/load/k{key}").parse() else { return };
+            let config = format!("rehearsal/load/k{key}").parse();
+            let key = RecordKey::Config(config.map_err(|_| "its key is invalid")?);
             let body = if deletes {
                 RecordBody::Tombstone
             } else {
                 RecordBody::Config(ConfigRecord { value })
             };
-            mesh.edit(number, RecordKey::Config(config), body);
+            mesh.edit(number, key.clone(), body);
+            Ok(Awaited::Record(number, key))
         }
     }
 }

@@ -61,9 +61,26 @@ pub(super) fn link_used(
     Ok(manifest.link_used(&interfaces)?)
 }
 
+/// Keeps the brokers that have a script. The messages to and from any other stay in the mesh.
+pub(super) fn with_scripted_brokers(
+    declared: Manifest,
+    is_scripted: impl Fn(&ComponentId) -> bool,
+) -> Manifest {
+    let mut manifest = declared.clone().without_brokers();
+    let stays =
+        |name: &LocalName| is_scripted(&ComponentId::new(declared.app.clone(), name.clone()));
+
+    manifest.providers.extend(declared.providers.into_iter().filter(|(name, _)| stays(name)));
+    manifest.bridges.extend(declared.bridges.into_iter().filter(|bridge| stays(&bridge.provider)));
+    for (kept, subscription) in manifest.subscriptions.iter_mut().zip(declared.subscriptions) {
+        kept.provider = subscription.provider.filter(stays);
+    }
+    manifest
+}
+
 /// The app, with the homes of its stores among these nodes.
 pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, AppError> {
-    let manifest = manifest.without_brokers().with_stand_ins();
+    let manifest = manifest.with_stand_ins();
     let ids = SimulatedMesh::ids_of(nodes.len());
     let candidates: Vec<Candidate<'_>> = nodes
         .iter()

@@ -1,5 +1,6 @@
 //! Faults, with their start times and durations.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use toml::Spanned;
@@ -7,8 +8,9 @@ use wattle_contracts::manifest::Text;
 
 use super::nodes::Nodes;
 use super::quantity::{drift, offset, share, time, time_or};
-use super::raw::{RawFault, RawQuality};
-use super::{Courier, ScenarioError};
+use super::raw::{RawFault, RawOutside, RawQuality};
+use super::{Courier, ScenarioError, outside};
+use crate::outside::Outage;
 use crate::simulated_mesh::fabric::Quality;
 use crate::simulated_mesh::nodes::NodeSet;
 
@@ -84,6 +86,13 @@ pub enum FaultKind {
     Hostile,
     /// The bundles that are on their way to or from the nodes' offline sites are lost.
     LoseStick,
+    /// A scripted host or broker is unavailable to the nodes.
+    Outage {
+        /// The name of its script.
+        host: String,
+        /// The way in which they notice it.
+        how: Outage,
+    },
 }
 
 impl FaultKind {
@@ -92,7 +101,7 @@ impl FaultKind {
         match self {
             FaultKind::Degrade { quality, .. } => quality.loss_ppm > loss_ppm,
             FaultKind::SlowDisk(_) | FaultKind::FullDisk | FaultKind::BlockUdp { .. } => false,
-            FaultKind::Hostile | FaultKind::LoseStick => false,
+            FaultKind::Hostile | FaultKind::LoseStick | FaultKind::Outage { .. } => false,
             FaultKind::Clock { drift_ppm, .. } => drift_ppm.abs() > 10_000,
             _ => true,
         }
@@ -124,7 +133,7 @@ impl Fault {
 
 pub(super) fn read(
     at: Text<'_>,
-    (nodes, couriers): (&Nodes, &[Courier]),
+    (nodes, couriers, scripts): (&Nodes, &[Courier], &BTreeMap<Spanned<String>, RawOutside>),
     usual: Quality,
     spanned: &Spanned<RawFault>,
 ) -> Result<Fault, ScenarioError> {
@@ -141,6 +150,8 @@ pub(super) fn read(
         ("clock", &raw.clock),
         ("hostile", &raw.hostile),
         ("lose-stick", &raw.lose_stick),
+        ("refuse", &raw.refuse),
+        ("silence", &raw.silence),
     ];
     let named: Vec<_> =
         kinds.iter().filter_map(|(kind, text)| text.as_ref().map(|text| (*kind, text))).collect();
@@ -152,7 +163,12 @@ pub(super) fn read(
         return Err(at.error(place, message));
     };
     check_settings(at, raw, kind)?;
-    let on = nodes.named(at, whom)?;
+    let on = match *kind {
+        "refuse" | "silence" => nodes.named_or_all(at, &raw.from)?,
+        _ => nodes.named(at, whom)?,
+    };
+    let outage =
+        |how| outside::named(at, scripts, whom).map(|host| FaultKind::Outage { host, how });
     let each = time_or(at, &raw.each, Duration::ZERO)?;
     let others = match &raw.from {
         Some(from) => nodes.named(at, from)?,
@@ -181,6 +197,8 @@ pub(super) fn read(
             drift_ppm: raw.drift.as_ref().map_or(Ok(0), |text| drift(at, text))?,
         },
         "hostile" => FaultKind::Hostile,
+        "refuse" => outage(Outage::Refusal)?,
+        "silence" => outage(Outage::Silence)?,
         _ if couriers.iter().any(|it| on.iter().any(|node| it.nodes.has(node))) => {
             FaultKind::LoseStick
         }
@@ -196,7 +214,7 @@ pub(super) fn read(
 /// Rejects settings that don't apply to the fault's kind.
 fn check_settings(at: Text<'_>, raw: &RawFault, kind: &str) -> Result<(), ScenarioError> {
     let settings = [
-        ("from", &raw.from, "cut degrade block-udp"),
+        ("from", &raw.from, "cut degrade block-udp refuse silence"),
         ("one-way", &raw.one_way, "cut"),
         ("flap", &raw.flap, "cut"),
         ("open", &raw.open, "cut"),

@@ -13,11 +13,12 @@ use wattle_contracts::record::App;
 use super::nodes::Nodes;
 use super::quantity::{rate, share, size, time, time_or};
 use super::raw::{
-    RawApp, RawCall, RawEdit, RawExpect, RawGossip, RawPublish, RawQuality, RawRequest, RawScenario,
+    RawApp, RawCall, RawEdit, RawExpect, RawGossip, RawOutside, RawPublish, RawQuality, RawRequest,
+    RawScenario,
 };
 use super::{
     Courier, Declared, Download, Expect, LoadKind, Read, Scenario, ScenarioError, ScheduledLoad,
-    app, courier, fault, request,
+    app, courier, fault, outside, request,
 };
 use crate::machine::{Behaviour, GossipBy};
 use crate::oracle;
@@ -78,20 +79,23 @@ pub(super) fn scenario(
         })
     });
     let links = links.collect::<Result<Vec<_>, _>>()?;
-    let apps = raw.app.iter().map(|app| declared(at, app, &nodes, read, download));
+    let apps = raw.app.iter().map(|app| declared(at, app, (&nodes, &raw.outside), read, download));
     let apps: Vec<Declared> = apps.collect::<Result<_, _>>()?;
     let names = Names { at, nodes: &nodes, apps: &apps, until };
     let behaviours = names.behaviours(&raw)?;
     let made_up = raw.component.iter().filter(|(_, component)| component.made_up);
     let made_up = made_up.map(|(name, _)| names.component(name)).collect::<Result<_, _>>()?;
-    let outside = request::outside(at, &raw.outside)?;
     let calls = raw.call.iter().map(|call| names.call(call));
     let requests = raw.request.iter().map(|request| names.request(request));
-    let publishes = raw.publish.iter().map(|publish| names.publish(publish));
+    let publishes = raw.publish.iter().map(|publish| names.publish(publish, &raw.outside));
     let edits = raw.edit.iter().map(|edit| names.edit(edit));
     let load = calls.chain(requests).chain(publishes).chain(edits).collect::<Result<_, _>>()?;
-    let faults = raw.fault.iter().map(|raw| fault::read(at, (&nodes, &couriers), usual, raw));
-    let faults = faults.collect::<Result<_, _>>()?;
+    let faults = raw
+        .fault
+        .iter()
+        .map(|fault| fault::read(at, (&nodes, &couriers, &raw.outside), usual, fault));
+    let faults: Vec<_> = faults.collect::<Result<_, _>>()?;
+    let outside = outside::read(at, &raw.outside, (&nodes, &apps), &faults)?;
     let pace = raw.mesh.pace.as_ref();
     if let Some(pace) = pace.filter(|pace| !(1..=1000).contains(pace.get_ref())) {
         return Err(at.error(pace.span(), "expected a pace from 1 (a real node) to 1000"));
@@ -135,7 +139,7 @@ fn parsed<T: FromStr<Err: std::fmt::Display>>(
 fn declared(
     at: Text<'_>,
     raw: &RawApp,
-    nodes: &Nodes,
+    (nodes, outside): (&Nodes, &BTreeMap<Written, RawOutside>),
     read: &Read<'_>,
     download: &Download<'_>,
 ) -> Result<Declared, ScenarioError> {
@@ -160,6 +164,9 @@ fn declared(
     });
     let adapters = adapters.collect();
     let update = manifest.update.clone();
+    let is_scripted =
+        |id: &ComponentId| outside.keys().any(|name| *name.get_ref() == id.to_string());
+    let manifest = app::with_scripted_brokers(manifest, is_scripted);
     let mut app = app::declared(manifest, &nodes.plans).map_err(|why| at.error(place, why))?;
     if let Some(change) = &raw.change {
         super::change::mark_versions(&mut app, change);
@@ -194,6 +201,7 @@ fn expect(at: Text<'_>, raw: &RawExpect, trips: Duration) -> Result<Expect, Scen
         bytes: raw.bytes.as_ref().map_or(Ok(usual.bytes), |text| rate(at, text))?,
         records: raw.records.as_ref().map_or(usual.records, |count| *count.get_ref() as usize),
         off: raw.off.iter().map(|name| name.get_ref().clone()).collect(),
+        failures: raw.failures.iter().map(|name| parsed(at, name)).collect::<Result<_, _>>()?,
     })
 }
 
@@ -312,12 +320,19 @@ impl Names<'_> {
         Ok(ScheduledLoad { on, every: None, start, until: self.until, what })
     }
 
-    fn publish(&self, raw: &RawPublish) -> Result<ScheduledLoad, ScenarioError> {
+    fn publish(
+        &self,
+        raw: &RawPublish,
+        scripts: &BTreeMap<Written, RawOutside>,
+    ) -> Result<ScheduledLoad, ScenarioError> {
+        let broker =
+            |text| outside::named(self.at, scripts, text).and_then(|_| self.component(text));
         let bytes = raw.size.as_ref().map_or(Ok(200), |text| size(self.at, text))?;
         let what = LoadKind::Publish {
             subject: parsed(self.at, &raw.subject)?,
             size: usize::try_from(bytes).unwrap_or(usize::MAX),
             text: raw.text.as_deref().map(Into::into),
+            broker: raw.from.as_ref().map(broker).transpose()?,
         };
         let on = self.nodes.named_or_all(self.at, &raw.on)?;
         self.load(on, (&raw.every, &raw.start, &raw.until), what)

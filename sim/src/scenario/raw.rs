@@ -152,15 +152,36 @@ pub(super) struct RawCall {
     pub(super) until: Option<Text>,
 }
 
-/// A host outside of the mesh.
+/// A host or broker outside of the mesh.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RawOutside {
+    pub(super) on: Option<Text>,
     pub(super) status: Option<Spanned<u16>>,
-    #[serde(default)]
-    pub(super) body: String,
+    pub(super) body: Option<Text>,
     pub(super) takes: Option<Text>,
     pub(super) fails: Option<Text>,
+    #[serde(default)]
+    pub(super) reply: Vec<RawReply>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct RawReply {
+    pub(super) on: Option<Text>,
+    pub(super) start: Option<Text>,
+    pub(super) until: Option<Text>,
+    pub(super) port: Option<u16>,
+    pub(super) request: Option<Text>,
+    pub(super) request_hex: Option<Text>,
+    pub(super) status: Option<Spanned<u16>>,
+    pub(super) body: Option<Text>,
+    pub(super) body_hex: Option<Text>,
+    pub(super) takes: Option<Text>,
+    #[serde(default)]
+    pub(super) silent: bool,
+    #[serde(default)]
+    pub(super) close: bool,
 }
 
 #[derive(Deserialize)]
@@ -185,6 +206,8 @@ pub(super) struct RawRequest {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RawPublish {
     pub(super) on: Option<Text>,
+    /// The provider of a scripted broker.
+    pub(super) from: Option<Text>,
     pub(super) subject: Text,
     pub(super) text: Option<String>,
     pub(super) every: Text,
@@ -221,6 +244,8 @@ pub(super) struct RawFault {
     pub(super) clock: Option<Text>,
     pub(super) hostile: Option<Text>,
     pub(super) lose_stick: Option<Text>,
+    pub(super) refuse: Option<Text>,
+    pub(super) silence: Option<Text>,
     /// The other side. Defaults to all other nodes.
     pub(super) from: Option<Text>,
     pub(super) one_way: Option<Text>,
@@ -255,4 +280,6 @@ pub(super) struct RawExpect {
     pub(super) records: Option<Spanned<u32>>,
     #[serde(default)]
     pub(super) off: Vec<Text>,
+    #[serde(default)]
+    pub(super) failures: Vec<Text>,
 }

@@ -1,6 +1,5 @@
-//! Parses external requests, and the external hosts that components call.
+//! Parses external requests.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -11,9 +10,8 @@ use wattle_contracts::record::{App, Version};
 use wattle_mesh_core::routes::Routes;
 
 use super::ScenarioError;
-use super::quantity::{share, time_or};
-use super::raw::{RawOutside, RawRequest};
-use crate::machine::OutsideHost;
+use super::quantity::time_or;
+use super::raw::RawRequest;
 use crate::simulated_mesh::RequestPlan;
 use crate::wasm::http::BODY;
 
@@ -21,8 +19,6 @@ type Written = Spanned<String>;
 
 /// The default timeout of a request, as at a node's gateway.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
-/// The default response time of an external host.
-const DEFAULT_RESPONSE_TIME: Duration = Duration::from_millis(50);
 
 /// Parses a request, for which one of the apps must have a route. Errors without their own span point at `timing`.
 pub(super) fn plan<'a>(
@@ -104,32 +100,4 @@ fn no_route<'a>(
     };
     let (host, path) = (uri.host().unwrap_or(""), uri.path());
     at.error(place, format!("no route matches `{path}` at `{host}`: {has}"))
-}
-
-/// Parses the external hosts, by name.
-pub(super) fn outside(
-    at: Text<'_>,
-    raw: &BTreeMap<Written, RawOutside>,
-) -> Result<BTreeMap<String, OutsideHost>, ScenarioError> {
-    let one = |(name, raw): (&Written, &RawOutside)| {
-        let host = name.get_ref().to_ascii_lowercase();
-        if host.is_empty() || host.contains(['/', ':', '*', ' ']) {
-            let message = "expected the name of a host, such as \"bank.example\"";
-            return Err(at.error(name.span(), message));
-        }
-        let status = match &raw.status {
-            Some(status) if !(200..=599).contains(status.get_ref()) => {
-                return Err(at.error(status.span(), "expected a status from 200 to 599"));
-            }
-            status => status.as_ref().map_or(200, |status| *status.get_ref()),
-        };
-        let there = OutsideHost {
-            status,
-            body: raw.body.clone(),
-            takes: time_or(at, &raw.takes, DEFAULT_RESPONSE_TIME)?,
-            fails_ppm: raw.fails.as_ref().map_or(Ok(0), |text| share(at, text))?,
-        };
-        Ok((host, there))
-    };
-    raw.iter().map(one).collect()
 }

@@ -12,6 +12,8 @@ use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::TimerId;
 
+use super::observation::Observation;
+
 /// An event with its time and node.
 #[derive(Debug, Clone)]
 pub struct TimedEvent {
@@ -210,6 +212,8 @@ pub enum SimEvent {
     Ends(String),
     /// The node's disk was replaced with an empty one.
     DiskReplaced,
+    /// An outcome for the verdict.
+    Observed(Box<Observation>),
 }
 
 impl fmt::Display for SimEvent {
@@ -283,6 +287,7 @@ impl fmt::Display for SimEvent {
             Self::Begins(what) => write!(f, "begins: {what}"),
             Self::Ends(what) => write!(f, "is over: {what}"),
             Self::DiskReplaced => write!(f, "is over: {}", crate::run::NEW_DISK),
+            Self::Observed(what) => write!(f, "{what:?}"),
         }
     }
 }

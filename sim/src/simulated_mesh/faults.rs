@@ -10,6 +10,7 @@ use super::fabric::NetworkLink;
 use super::nodes::NodeSet;
 use super::{ForNode, SimulatedMesh};
 use crate::machine::{Cx, Machine};
+use crate::outside::Caller;
 
 impl SimulatedMesh {
     /// Starts a node from its disk, if it is down. A node that is stopping starts once it has stopped.
@@ -31,7 +32,8 @@ impl SimulatedMesh {
         let mut out = Vec::new();
         let (local, wall) = (node.clocks.local(now), node.clocks.wall(now));
         let (age, disk) = (node.clocks.age(now), node.disk.kept());
-        let mut cx = Cx { now: local, wall, age, disk, rng, out: &mut out };
+        let caller = Caller { node: number, at: now.elapsed() };
+        let mut cx = Cx { now: local, wall, age, disk, caller, rng, out: &mut out };
         let machine = Machine::start(
             Self::identity(node, numbers, *is_mixed),
             settings,

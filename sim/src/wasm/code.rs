@@ -256,11 +256,11 @@ fn targets(app: &App, plan: &CallPlan) -> Vec<ComponentId> {
     }
 }
 
-/// Whether calls of a component may spawn tasks, as outgoing HTTP requests and blob streams do.
+/// Whether calls of a component may spawn tasks, as outgoing HTTP requests, name lookups and blob streams do.
 pub(super) fn spawns_tasks(component: &Component) -> bool {
     component.imports().iter().chain(component.exports()).any(|interface| {
         let contract = &interface.contract;
-        contract.package() == "blobstore"
+        matches!(contract.package(), "blobstore" | "sockets")
             || is_http(contract) && contract.interface() == Some("outgoing-handler")
     })
 }

@@ -24,6 +24,8 @@ use super::store::client::BLOBSTORE;
 use super::store::server::serve_with;
 use super::tasks::Tasks;
 use super::{CallResults, Input, TimerFiring, code, internal, time_of};
+use crate::machine::Settings;
+use crate::outside::Caller;
 use crate::simulated_mesh::event::SimEvent;
 
 /// The timeout of a call that nobody awaits, such as the rollback of a dropped transaction.
@@ -112,8 +114,8 @@ impl<T> std::fmt::Debug for Guests<T> {
 
 impl<T> Guests<T> {
     /// No executions yet. `seed` is the source of all their randomness.
-    pub(crate) fn new(node: NodeId, seed: u64) -> Self {
-        let queue = Shared::new(HostCallQueue::new(node, seed));
+    pub(crate) fn new(node: NodeId, seed: u64, settings: Arc<Settings>) -> Self {
+        let queue = Shared::new(HostCallQueue::new(node, seed, settings));
         Self { queue, tasks: None, actors: BTreeMap::new(), executions: BTreeMap::new(), next: 0 }
     }
 
@@ -187,7 +189,13 @@ impl<T> Guests<T> {
     }
 
     /// Runs an execution until it waits, has used a step of fuel, or ends.
-    pub(crate) fn resume(&mut self, id: u64, now: Time, wall: UnixMillis) -> Vec<GuestOutput<T>> {
+    pub(crate) fn resume(
+        &mut self,
+        id: u64,
+        (now, wall): (Time, UnixMillis),
+        caller: Caller,
+        desired: &Arc<DesiredState>,
+    ) -> Vec<GuestOutput<T>> {
         let mut out = Vec::new();
         let Entry::Occupied(mut entry) = self.executions.entry(id) else { return out };
         let execution = entry.get_mut();
@@ -204,17 +212,16 @@ impl<T> Guests<T> {
         self.queue.lock().moment = Moment {
             monotonic: u64::try_from(now.elapsed().as_nanos()).unwrap_or(u64::MAX),
             wall: Duration::from_millis(wall.0),
+            caller,
         };
+        self.queue.lock().desired = Arc::clone(desired);
         let is_late = execution.deadline <= now;
         let (polled, has_yielded) = if is_late {
             (Poll::Ready(Err(execution.actor.give_up())), false)
         } else {
             poll(call, self.tasks.as_ref())
         };
-        let logs = self.queue.lock().take_logs().into_iter();
-        out.extend(
-            logs.map(|(component, text)| GuestOutput::Event(SimEvent::Said { component, text })),
-        );
+        out.extend(self.queue.lock().take_events().into_iter().map(GuestOutput::Event));
         if let Poll::Ready(result) = polled {
             let component = execution.actor.id().clone();
             if let (Err(error), false) = (&result, is_late) {
@@ -222,8 +229,9 @@ impl<T> Guests<T> {
                 out.push(GuestOutput::Event(SimEvent::Said { component, text }));
             }
             let outcome = result.as_deref().map(Digest::of).map_err(|error| error.kind);
-            // This drops the instance, whose open transactions queue their rollbacks.
+            // This drops the instance, whose open transactions queue their rollbacks, and whose sockets report what is left.
             execution.state = ExecutionState::Returned(result.map(CallResults::from));
+            out.extend(self.queue.lock().take_events().into_iter().map(GuestOutput::Event));
             let fuel = self.queue.lock().take_used();
             let fuel = if is_late { 0 } else { fuel };
             if let Some(function) = execution.function.clone() {

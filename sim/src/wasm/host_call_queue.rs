@@ -13,23 +13,31 @@ use rand::Rng as _;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{AppName, ComponentId, ContractId, NodeId};
 use wattle_contracts::message::{
-    MessageId, OutboxError, OutboxPlan, OutboxRequest, OutcomeReply, Published,
+    MessageId, MessageRequestError, OutboxError, OutboxPlan, OutboxRequest, OutcomeReply,
+    Published, RequestFailure,
 };
 use wattle_contracts::provider::{BlobRequest, SqlError, SqlReply};
 use wattle_contracts::record::FromNode;
 use wattle_contracts::wire;
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::grants::Meters;
 use wattle_mesh_core::links::Import;
 use wattle_mesh_core::outbox::outcome_reply;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpBody,
-    HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError, LogLevel, PublishError,
-    Remote, SqlDatabase,
+    HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError, LogLevel, Network,
+    PublishError, Remote, SqlDatabase, sent,
 };
 
 use super::Input;
 use super::http::{BODY, pack_request, unpack_response};
+use super::sockets::ScriptedNetwork;
 use super::store::client::StoreClient;
+use crate::machine::Settings;
+use crate::outside::Caller;
 use crate::rng::Seeded;
+use crate::simulated_mesh::event::SimEvent;
+use crate::simulated_mesh::observation::Observation;
 
 /// A call of a component to its host.
 #[derive(Debug)]
@@ -85,6 +93,8 @@ pub(super) struct Moment {
     pub(super) monotonic: u64,
     /// Since the Unix epoch.
     pub(super) wall: Duration,
+    /// The node and the true time.
+    pub(super) caller: Caller,
 }
 
 /// The host calls of one node.
@@ -92,14 +102,19 @@ pub(super) struct Moment {
 pub(super) struct HostCallQueue {
     pub(super) node: NodeId,
     pub(super) moment: Moment,
-    rng: Seeded,
+    /// The node's declarations at that moment, which grant sockets.
+    pub(super) desired: Arc<DesiredState>,
+    settings: Arc<Settings>,
+    /// The rate limits of socket links.
+    pub(super) socket_meters: Meters,
+    pub(super) rng: Seeded,
     next: u64,
     /// The queued calls, each with the number under which its answer is awaited.
     asked: Vec<(u64, HostCall)>,
     answers: BTreeMap<u64, Result<Vec<u8>, CallError>>,
     /// The wakers of tasks that wait for an answer.
     asleep: BTreeMap<u64, Waker>,
-    said: Vec<(ComponentId, String)>,
+    events: Vec<SimEvent>,
     /// The data that each component reads from its node.
     from_node: BTreeMap<ComponentId, FromNode>,
     /// The links of components to blob stores.
@@ -110,21 +125,24 @@ pub(super) struct HostCallQueue {
 
 impl Default for HostCallQueue {
     fn default() -> Self {
-        Self::new(NodeId::from_bytes([0; 32]), 0)
+        Self::new(NodeId::from_bytes([0; 32]), 0, Arc::default())
     }
 }
 
 impl HostCallQueue {
-    pub(super) fn new(node: NodeId, seed: u64) -> Self {
+    pub(super) fn new(node: NodeId, seed: u64, settings: Arc<Settings>) -> Self {
         Self {
             node,
             moment: Moment::default(),
+            desired: Arc::default(),
+            settings,
+            socket_meters: Meters::default(),
             rng: Seeded::new(seed),
             next: 0,
             asked: Vec::new(),
             answers: BTreeMap::new(),
             asleep: BTreeMap::new(),
-            said: Vec::new(),
+            events: Vec::new(),
             from_node: BTreeMap::new(),
             blob_links: BTreeMap::new(),
             used: 0,
@@ -162,9 +180,23 @@ impl HostCallQueue {
         std::mem::take(&mut self.asked)
     }
 
-    /// Takes the logged lines.
-    pub(super) fn take_logs(&mut self) -> Vec<(ComponentId, String)> {
-        std::mem::take(&mut self.said)
+    /// Adds a line to the log of `component`.
+    pub(super) fn say(&mut self, component: &ComponentId, text: String) {
+        self.events.push(SimEvent::Said { component: component.clone(), text });
+    }
+
+    pub(super) fn observe(&mut self, what: Observation) {
+        self.events.push(SimEvent::Observed(Box::new(what)));
+    }
+
+    /// Reports an attempt of `component` that can't be simulated.
+    pub(super) fn lacks(&mut self, component: &ComponentId, what: String) {
+        self.observe(Observation::Unsimulated { component: component.clone(), what });
+    }
+
+    /// Takes the logged lines and the observations.
+    pub(super) fn take_events(&mut self) -> Vec<SimEvent> {
+        std::mem::take(&mut self.events)
     }
 
     /// The fuel of the call that has just ended; none if it never began.
@@ -197,7 +229,11 @@ impl Shared {
         StoreClient { queue: self.clone(), source: source.clone() }
     }
 
-    async fn queue_message(&self, message: QueuedPublication) -> Result<Published, PublishError> {
+    /// Publishes a message. A live one has no result.
+    async fn queue_message(
+        &self,
+        message: QueuedPublication,
+    ) -> Result<Option<Published>, PublishError> {
         let refused = |error: CallError| match error.kind {
             ErrorKind::NotAllowed => PublishError::NotAllowed(error.message),
             ErrorKind::NotLinked => PublishError::BadSubject(error.message),
@@ -205,7 +241,8 @@ impl Shared {
             _ => PublishError::Other(error.message),
         };
         let bytes = self.ask(HostCall::Publish(message)).await.map_err(refused)?;
-        wire::decode(&bytes).map_err(|error| PublishError::Other(error.to_string()))
+        let published = (!bytes.is_empty()).then(|| wire::decode(&bytes));
+        published.transpose().map_err(|error| PublishError::Other(error.to_string()))
     }
 
     /// Queues a call, and waits for its answer.
@@ -289,7 +326,7 @@ impl HostServices for Shared {
     }
 
     fn log(&self, source: &ComponentId, _: TraceContext, _: LogLevel, _: &str, message: &str) {
-        self.lock().said.push((source.clone(), message.to_owned()));
+        self.lock().say(source, message.to_owned());
     }
 
     fn send_http<'a>(
@@ -330,9 +367,8 @@ impl HostServices for Shared {
         let (from, databases) = (source.clone(), Vec::new());
         Box::pin(async move {
             let message = QueuedPublication { from, subject, body, durable, databases };
-            let (Published::Sent(id) | Published::Staged { id, .. }) =
-                self.queue_message(message).await?;
-            Ok(Some(id))
+            let published = self.queue_message(message).await?;
+            Ok(published.map(|(Published::Sent(id) | Published::Staged { id, .. })| id))
         })
     }
 
@@ -344,13 +380,8 @@ impl HostServices for Shared {
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Published, PublishError>> {
         let from = source.clone();
-        Box::pin(self.queue_message(QueuedPublication {
-            from,
-            subject,
-            body,
-            durable: true,
-            databases,
-        }))
+        let message = QueuedPublication { from, subject, body, durable: true, databases };
+        Box::pin(async move { self.queue_message(message).await?.map_or_else(|| sent(None), Ok) })
     }
 
     fn plan_outbox<'a>(
@@ -373,6 +404,23 @@ impl HostServices for Shared {
         result: Result<SqlReply, SqlError>,
     ) -> Result<OutcomeReply, SqlError> {
         outcome_reply(app, id, result)
+    }
+
+    fn request<'a>(
+        &'a self,
+        _: CallContext,
+        source: &'a ComponentId,
+        _: String,
+        _: Vec<u8>,
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, MessageRequestError>> {
+        self.lock().lacks(source, "it uses request and reply, which is not simulated".into());
+        Box::pin(ready(Err(RequestFailure::Unsupported.because("requests are not simulated"))))
+    }
+
+    fn network(&self, source: &ComponentId) -> Option<Arc<dyn Network>> {
+        let settings = Arc::clone(&self.lock().settings);
+        Some(Arc::new(ScriptedNetwork::new(self.clone(), source.clone(), settings)))
     }
 
     /// Real secrets are never used in a simulation: a secret's name serves as its value.

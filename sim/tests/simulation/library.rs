@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use wattle_sim::scenario::{LoadKind, ScheduledLoad};
-use wattle_sim::{Options, RunOutcome, Scenario, run};
+use wattle_sim::{Options, RunOutcome, RunResult, Scenario, run};
 
 fn library() -> Vec<(String, PathBuf)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
@@ -61,7 +61,7 @@ fn every_scenario_of_the_library_holds() {
                 {
                     let outcome = with_seed(scenario, *seed);
                     assert!(outcome.counts.edits > 0, "{name}: nothing was done");
-                    broken.lock().unwrap().extend(breaches(name, *seed, &outcome));
+                    broken.lock().unwrap().extend(reasons(name, *seed, &outcome));
                 }
             });
         }
@@ -70,14 +70,10 @@ fn every_scenario_of_the_library_holds() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Describes the first violations of a run.
-fn breaches(name: &str, seed: u64, outcome: &RunOutcome) -> Vec<String> {
-    let all = outcome.verdicts.iter().flat_map(|verdict| &verdict.breaches);
-    let told = all.take(5).map(|breach| {
-        let at = breach.at_micros / 1_000_000;
-        format!("{name}, seed {seed}, {} at {at} s: {}", breach.oracle, breach.text)
-    });
-    told.collect()
+/// Describes why a run has not passed.
+fn reasons(name: &str, seed: u64, outcome: &RunOutcome) -> Vec<String> {
+    let all = outcome.verdict.reasons.iter().filter(|reason| reason.result != RunResult::Passed);
+    all.map(|reason| format!("{name}, seed {seed}, {reason}")).collect()
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod simulated_mesh;
 mod site_values;
 mod sites;
 mod timers;
+mod verdicts;
 mod versions;
 mod wasm;
 mod windows;

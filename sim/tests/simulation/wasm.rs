@@ -2,6 +2,7 @@
 
 mod http_requests;
 mod replicas;
+mod scripts;
 mod updates;
 
 use std::path::Path;

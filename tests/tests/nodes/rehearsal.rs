@@ -55,6 +55,26 @@ async fn real_components_run_in_virtual_time_and_the_same_seed_has_the_same_hash
 }
 
 #[tokio::test]
+async fn only_a_run_that_passes_exits_with_0() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("s.toml");
+    let file = path.to_str().unwrap();
+    let text = "name = 'x'\nrun = '2min'\n[[nodes]]\ngroup = 'a'\n[[publish]]\nsubject = 'a.b'\nevery = '5s'\n";
+    std::fs::write(file, text).unwrap();
+    for verb in ["run", "explore"] {
+        let answer = wattle(["sim", verb, file]).await;
+        assert_eq!(answer.code, Some(1), "{answer:#?}");
+        assert!(answer.stdout.contains("\nfailed: publish a.b: all "), "{answer:#?}");
+        assert!(answer.stdout.contains("\nresult: failed\n"), "{answer:#?}");
+    }
+
+    std::fs::write(file, format!("{text}[expect]\nfailures = ['publish a.b']\n")).unwrap();
+    let run: Value = wattle(["sim", "run", file, "--json"]).await.json();
+    assert_eq!(run["result"], "passed");
+    assert_eq!(run["reasons"][0]["name"], "publish a.b");
+}
+
+#[tokio::test]
 async fn many_seeds_are_explored() {
     let file = scenario("bad-radio.toml");
     let args = ["sim", "explore", &file, "--seeds", "2", "--jobs", "2"];

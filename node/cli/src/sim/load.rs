@@ -25,9 +25,11 @@ pub(super) fn text(app: &App, manifest: &Manifest, topology: &Topology) -> Strin
         text += &request(app, route, topology);
     }
     for subscription in &manifest.subscriptions {
+        let on = topology.site_of(app, &subscription.component);
+        let on = on.map(|group| format!("on = {}\n", quoted(&group.name))).unwrap_or_default();
         for pattern in &subscription.subjects {
             let subject = quoted(&subject(pattern));
-            text += &format!("\n[[publish]]\nsubject = {subject}\nevery = \"10s\"\n");
+            text += &format!("\n[[publish]]\n{on}subject = {subject}\nevery = \"10s\"\n");
         }
     }
     if text.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::{Labels, LocalName, NodeId};
 use wattle_contracts::manifest::{quoted, quoted_pairs};
 use wattle_contracts::record::{App, HttpRoute};
 use wattle_mesh_core::routing::carries;
@@ -111,6 +111,15 @@ impl Topology {
         };
         let serving = self.groups.iter().filter(|group| carries(&group.labels, &route.on));
         serving.filter(has_instance).min_by_key(|group| !group.serves_http)
+    }
+
+    /// A group that can run `component`, if that has an instance at each site. Another site may have no subscriber.
+    pub(super) fn site_of(&self, app: &App, component: &LocalName) -> Option<&Group> {
+        let spec = app.components.get(component)?;
+        let label = spec.per.as_ref()?;
+        let runs =
+            |group: &&Group| group.labels.contains_key(label) && carries(&group.labels, &spec.on);
+        self.groups.iter().find(runs)
     }
 
     /// The differences from the real mesh.

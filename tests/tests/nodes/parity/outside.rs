@@ -48,9 +48,11 @@ async fn respond(mut stream: TcpStream, host: OutsideHost, in_progress: Arc<Atom
         while lines.next_line().await.is_ok_and(|line| line.is_some_and(|line| !line.is_empty())) {}
     }
     in_progress.fetch_add(1, Ordering::Relaxed);
-    tokio::time::sleep(host.takes).await;
+    let reply = &host.replies[0];
+    tokio::time::sleep(reply.takes).await;
     in_progress.fetch_sub(1, Ordering::Relaxed);
-    let OutsideHost { status, body, .. } = host;
+    let status = reply.status;
+    let body = String::from_utf8(reply.body.fill(&[])).unwrap();
     let headers = format!("connection: close\r\ncontent-length: {}", body.len());
     // A client that has gone shows in the response of its component.
     _ = stream.write_all(format!("HTTP/1.1 {status} \r\n{headers}\r\n\r\n{body}").as_bytes()).await;

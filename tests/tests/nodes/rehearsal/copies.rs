@@ -50,7 +50,11 @@ async fn responds(head: &str, tail: &str, requests: &[(u32, &str, &str, u16)]) {
             "\n[[request]]\nat = '{at}s'\non = '{on}'\nmethod = 'POST'\npath = '{path}'\n{LOGIN}"
         )
     });
-    let run = simulate(head, &(tail.to_owned() + &tables.collect::<String>()), &["--wasm"]).await;
+    let refused = requests.iter().filter(|(.., status)| *status != 200);
+    let refused: Vec<_> =
+        refused.map(|(at, _, path, _)| format!("request POST {path} at {at}s")).collect();
+    let head = format!("{head}\nexpect.failures = {refused:?}");
+    let run = simulate(&head, &(tail.to_owned() + &tables.collect::<String>()), &["--wasm"]).await;
     let responses = &run["single_responses"];
     for (index, request) in requests.iter().enumerate() {
         assert_eq!(responses[index.to_string()]["status"], request.3, "{request:?}: {responses}");
@@ -100,8 +104,9 @@ async fn the_copies_of_an_offline_site_change_only_with_a_courier() {
 async fn a_stub_reads_its_copy_in_a_partition_and_can_not_write() {
     let only_catalogue = "change.component.till.uses = ['sales']";
     for (function, is_answered) in [("query", true), ("execute", false)] {
+        let failures = if is_answered { "" } else { "'call chain/till execute'" };
         let head = format!(
-            "run = '3min'\nfault = [{{ at = '40s', for = '60s', cut = 'north' }}]\n\
+            "run = '3min'\nexpect.failures = [{failures}]\nfault = [{{ at = '40s', for = '60s', cut = 'north' }}]\n\
              call = [{{ from = 'chain/till', contract = 'wattle:sql', function = '{function}', every = '2s', start = '35s' }}]"
         );
         let counts = &simulate(&head, only_catalogue, &[]).await["counts"];

@@ -1,0 +1,84 @@
+//! The health of an app, as `wattle status` would show it on a simulated node.
+
+use std::collections::BTreeMap;
+
+use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::record::{App, StoreInstance};
+use wattle_mesh_core::deployment::{
+    DataLocation, Deployment, ObservedNode, SiteRef, StoreLocations,
+};
+use wattle_mesh_core::health::{AppHealth, HealthObserver};
+use wattle_mesh_core::homes::HomeDirectory;
+use wattle_mesh_core::statement::Runs;
+
+use super::SimulatedMesh;
+
+impl SimulatedMesh {
+    /// Calls `read` with the health of the app `name` as a node sees it. `None` if the node is down or lacks the app.
+    pub fn health<T>(
+        &self,
+        number: usize,
+        name: &AppName,
+        read: impl FnOnce(&AppHealth<'_>) -> T,
+    ) -> Option<T> {
+        let machine = self.machine(number)?;
+        let desired = &machine.desired;
+        let apps = desired.apps().filter_map(|app| desired.unlocalized(&app.name));
+        let apps: Vec<App> = apps.cloned().collect();
+        let app = apps.iter().find(|app| app.name == *name)?;
+
+        let nothing = Runs::default();
+        let backlog = BTreeMap::new();
+        let nodes = machine.node.everybody().filter_map(|id| {
+            let node = self.nodes.get(self.number_of(id)?)?;
+            Some(ObservedNode {
+                id,
+                name: Some(&node.name),
+                cell: &node.cell,
+                labels: &node.labels,
+                status: machine.node.status(id)?,
+                is_across_gap: machine.node.is_across_gap(id),
+                is_offline: machine.node.is_across_gap(id),
+                serves_http: true,
+                runs: machine.node.runs(id).unwrap_or(&nothing),
+                backlog: &backlog,
+                last_contact: None,
+            })
+        });
+        let nodes: Vec<ObservedNode<'_>> = nodes.collect();
+
+        let locations = locate(desired.homes(), &apps);
+        let mut homes = StoreLocations::new();
+        for (instance, location) in &locations {
+            let site =
+                instance.site.as_ref().map(|at| SiteRef { label: &at.label, name: &at.value });
+            homes.entry(instance.store.clone()).or_default().insert(site, location.clone());
+        }
+
+        let links = desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
+        let deployment = Deployment::new(&apps, links, &nodes, &homes);
+        let is_leaf = machine.node.cell_plan().is_leaf;
+        let observer = HealthObserver { node: machine.me, is_leaf, update: &|_| None };
+        Some(read(&AppHealth::assess(&deployment, app, &observer)))
+    }
+}
+
+/// The location of each instance of the stores of `apps`.
+fn locate(directory: &HomeDirectory, apps: &[App]) -> Vec<(StoreInstance, DataLocation)> {
+    let mut all = Vec::new();
+    for app in apps {
+        for (name, spec) in &app.providers {
+            let store = ComponentId::new(app.name.clone(), name.clone());
+            if spec.is_elected() {
+                for (instance, state) in directory.states(&store, spec) {
+                    let undecided = || DataLocation::Undecided(state.problem(&instance));
+                    let location = state.home().map_or_else(undecided, DataLocation::On);
+                    all.push((instance, location));
+                }
+            } else if let Some(home) = spec.node {
+                all.push((StoreInstance { store, site: None }, DataLocation::On(home)));
+            }
+        }
+    }
+    all
+}
