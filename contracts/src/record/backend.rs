@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::BoundsError;
 use crate::id::{ConfigName, NodeValueName};
+use crate::manifest::{ModelFolder, Process};
 
 /// The backend that serves a contract.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +40,11 @@ impl Backend {
     /// Whether the backend is built into the node, which then stores its data.
     pub fn is_embedded(&self) -> bool {
         self.name == Self::EMBEDDED
+    }
+
+    /// Whether it is a program or a model that the node runs, as opposed to a server or an embedded store.
+    pub fn runs_on_node(&self) -> bool {
+        [Process::BACKEND, ModelFolder::BACKEND].contains(&self.name.as_str())
     }
 
     /// Checks the limits on its name and settings.

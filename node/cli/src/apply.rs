@@ -1,9 +1,9 @@
 //! `wattle app apply`, and the path by which `deploy` and `revert` declare an app as well.
 
+mod backends;
 mod drops;
 mod first_calls;
 mod migrations;
-mod remote_backends;
 mod signed_app;
 mod watch;
 
@@ -18,6 +18,7 @@ use wattle_contracts::id::AppName;
 use wattle_mesh_core::roster::quoted;
 use wattle_node_api::{ApplyReply, Client};
 
+use self::backends::BackendWatch;
 pub(crate) use self::drops::{PlannedDrop, planned_drops};
 use self::first_calls::FirstCalls;
 use self::migrations::MigrationWatch;
@@ -110,7 +111,8 @@ pub(super) enum State {
     Running,
     /// It is healthy on the first nodes, and the others wait (`--pause`, `--only`).
     Paused,
-    /// It is declared, and nothing else is known (`--wait 0`), or it waits for its machines or a maintenance window.
+    /// It is declared, and nothing else is known (`--wait 0`), or it waits for its machines, a maintenance window or
+    /// the server of a backend.
     Declared,
 }
 
@@ -257,9 +259,8 @@ impl Declare {
             }
         };
         notes.extend(more);
-        let failing =
-            remote_backends::failing(client, app.manifest(), &notes, begun, patience).await?;
-        notes.extend(failing);
+        let backends = BackendWatch { client, manifest: app.manifest(), declared: begun, patience };
+        let state = backends.run(state, &mut notes).await?;
         let rest = patience.map_or(Duration::MAX, |all| all.saturating_sub(begun.elapsed()));
         notes.extend(first_calls.failing(&name, rest).await?);
         Ok(Applied { app: name, state, notes })

@@ -122,6 +122,7 @@ mod site_updates;
 mod sockets;
 mod sql_adapters;
 mod sql_replicas;
+mod starts;
 mod store_administration;
 mod store_backups;
 mod store_commands;

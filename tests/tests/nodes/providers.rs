@@ -158,7 +158,8 @@ async fn a_provider_in_python_is_started_again_with_its_data() {
 
     // Provider processes are disabled unless the node enables them.
     let here = manifest("front").write(&mesh, "here.toml").await;
-    front.apply(&here).await.ok();
+    let why = front.apply(&here).await.refused();
+    assert!(why.contains("--allow-processes"), "{why}");
     let http = front.http().await;
     eventually("a node that was not told to runs no process", PATIENCE, async || {
         let answer = get(http, "a", "/").await;

@@ -36,7 +36,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The reason why a declared version does not run.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum NotRunning {
+pub(super) enum NotRunning {
     #[error("`{0}` was removed while it was starting")]
     Removed(AppName),
     #[error(
@@ -207,7 +207,7 @@ fn unreachable_replicas(app: &AppName, nodes: &NodesReply) -> Option<String> {
     })
 }
 
-fn is_alive(node: &NodeInfo) -> bool {
+pub(super) fn is_alive(node: &NodeInfo) -> bool {
     node.is_self || node.status == MemberStatus::Alive
 }
 

@@ -8,13 +8,13 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::id::{ComponentId, LocalName};
-use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_base::pace::Pace;
+use wattle_node_providers::backends::BackendSource as _;
 use wattle_node_providers::error::BackendError;
 
 use super::ProviderHost;
@@ -105,7 +105,7 @@ pub(crate) async fn check_backends(
     }
 }
 
-/// The backends that this node has open, and the servers that it has to watch before their first request. A broker's
+/// The backends that this node has open, and those that it has to watch before their first request. A broker's
 /// session reports its own state.
 fn backends_to_check(providers: &ProviderHost, mesh: &Mesh) -> BTreeMap<ComponentId, Backend> {
     let mut wanted = BTreeMap::new();
@@ -120,18 +120,13 @@ fn backends_to_check(providers: &ProviderHost, mesh: &Mesh) -> BTreeMap<Componen
             }
             let provider = ComponentId::new(app.name.clone(), name.clone());
             let is_open = providers.backends.service(&provider).is_some();
-            if is_open || (is_networked(backend) && watches(providers, mesh, app, name, spec)) {
+            // Opening an embedded store would create it.
+            if is_open || (!backend.is_embedded() && watches(providers, mesh, app, name, spec)) {
                 wanted.insert(provider, (**backend).clone());
             }
         }
     }
     wanted
-}
-
-/// Whether opening `backend` only connects to a server. Others create files, start a process or load a model, which
-/// waits for the first request.
-fn is_networked(backend: &Backend) -> bool {
-    ![Backend::EMBEDDED, Process::BACKEND, ModelFolder::BACKEND].contains(&backend.name.as_str())
 }
 
 /// Whether this node, which serves the provider `name`, checks it before any request: it runs a component that is linked
@@ -160,21 +155,37 @@ pub(super) fn watches(
 }
 
 async fn keep_checking(providers: Arc<ProviderHost>, provider: ComponentId, backend: Backend) {
+    let mut has_started = false;
     loop {
         let now = WallClock::default().now();
-        let outcome = if is_networked(&backend) {
+        let outcome = if backend.is_embedded() {
+            match providers.backends.service(&provider) {
+                Some(service) => service.check_in_time().await,
+                None => Ok(()),
+            }
+        } else if !is_declared(&providers, &provider, &backend) {
+            // Opening it would start a replaced program again.
+            Ok(())
+        } else if backend.runs_on_node() && !has_started {
+            // Fetching a program or loading a model may take longer than a check.
+            let started =
+                async { providers.open_backend(&provider, &backend).await?.check().await };
+            started.await.inspect(|()| has_started = true)
+        } else {
             // Opening picks up a rotated secret, and reports a missing one.
             providers.check_backend(&provider, &backend).await
-        } else if let Some(service) = providers.backends.service(&provider) {
-            service.check_in_time().await
-        } else {
-            Ok(())
         };
         if providers.backend_health.note(&provider, now, outcome) {
             providers.state.wake_scheduler();
         }
         sleep(CHECK_INTERVAL).await;
     }
+}
+
+fn is_declared(providers: &ProviderHost, provider: &ComponentId, backend: &Backend) -> bool {
+    let desired = providers.refresher.fresh_desired_state();
+    let spec = desired.app(&provider.app).and_then(|app| app.providers.get(&provider.name));
+    spec.is_some_and(|spec| matches!(&spec.kind, ProviderKind::Backend(now) if **now == *backend))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
 use super::{Gap, node_of};
+use crate::starts::{calling_part, part, publish, trapping_part};
 
 const STORE: &str = "guestbook/guests";
 const INIT: &str = "CREATE TABLE guests (name text PRIMARY KEY, times integer NOT NULL);\n\
@@ -558,4 +559,32 @@ async fn undo_while_the_office_waits(settings: &str) {
     let waits = restore(&office, "--before-version 2 --all-sites --yes").await;
     assert!(waits.code == Some(1) && waits.stdout.contains("printer"), "{waits:?}");
     has(&shop, &[("anna", 10)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_needs_a_version_that_can_be_instantiated_without_calling_anything() {
+    const PARTS: &str = "[component.main]\nwasm = 'main.wasm'\n[component.front]\nwasm = 'front.wasm'\nuses = ['main']\n";
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let deploy = async |files: &[&str], components: &str| {
+        write_migrations(&mesh, files, &[""]).await;
+        let manifest = mesh.write("app.toml", format!("{ONLY_STORE}{components}"));
+        node.verb(["apply", "--at-once", manifest.to_str().unwrap()]).await
+    };
+
+    // The check refuses the call of `front`, which says nothing about its start.
+    publish(&mesh, "main", &part("")).await;
+    publish(&mesh, "front", &calling_part()).await;
+    deploy(&[INIT], PARTS).await.ok();
+    deploy(&[INIT, HARMFUL], "").await.ok();
+    restore(&node, "--before-version 2 --yes").await.ok();
+    assert_eq!(times(&node, STORE).await, 10);
+
+    publish(&mesh, "main", &trapping_part()).await;
+    deploy(&[INIT], PARTS).await.refused();
+    deploy(&[INIT, DOUBLE], "").await.ok();
+    let refused = restore(&node, "--before-version 5 --yes").await;
+    let said = format!("{}{}", refused.stdout, refused.stderr);
+    assert!(refused.code == Some(1) && said.contains("failed in its initialization"), "{said}");
+    assert_eq!(times(&node, STORE).await, 20);
 }

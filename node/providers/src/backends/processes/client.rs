@@ -17,6 +17,9 @@ use super::connection::{Answered, Connection, Gone};
 use super::supervisor::Supervisor;
 use crate::error::BackendError;
 
+/// The delay of a restart from which a health check no longer waits for it. Only repeated exits lead to it.
+const CRASH_LOOP_DELAY: Duration = Duration::from_millis(300);
+
 /// The state of the provider's process.
 #[derive(Clone)]
 pub(crate) enum ProcessStatus {
@@ -156,7 +159,26 @@ impl Client {
 
     /// Runs the health check. The error is meant for an operator.
     pub(crate) async fn check(&self) -> Result<(), BackendError> {
-        Ok(self.read(Request::Health).await.map(drop)?)
+        tokio::select! {
+            answered = self.read(Request::Health) => Ok(answered.map(drop)?),
+            why = self.crash_loop() => Err(Failure::Away(not_running(&why)).into()),
+        }
+    }
+
+    /// Returns the reason of the last exit, once the process keeps exiting.
+    async fn crash_loop(&self) -> String {
+        let mut state = self.state.clone();
+        loop {
+            let now = state.borrow_and_update().clone();
+            if let ProcessStatus::Ended(why, again) = now
+                && again > Instant::now() + CRASH_LOOP_DELAY
+            {
+                return why;
+            }
+            if state.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 }
 
@@ -226,6 +248,10 @@ fn succeeded(answered: Answered) -> Result<Answered, Failure> {
     }
 }
 
+fn not_running(why: &str) -> String {
+    format!("the provider's process is not running: {why}")
+}
+
 fn late(time: Duration) -> Failure {
     Failure::Away(format!("the provider's process did not respond within {time:?}"))
 }
@@ -235,13 +261,12 @@ async fn ready(
     state: &mut watch::Receiver<ProcessStatus>,
     until: Instant,
 ) -> Result<Arc<Connection>, String> {
-    let ended = |why: String| format!("the provider's process is not running: {why}");
     let mut last = None;
     loop {
         let now = state.borrow_and_update().clone();
         match now {
             ProcessStatus::Ready(connection) => return Ok(connection),
-            ProcessStatus::Ended(why, again) if again > until => return Err(ended(why)),
+            ProcessStatus::Ended(why, again) if again > until => return Err(not_running(&why)),
             ProcessStatus::Ended(why, _) => last = Some(why),
             ProcessStatus::Starting => {}
         }
@@ -250,7 +275,7 @@ async fn ready(
             Ok(Err(_)) => return Err("the provider's process is stopped".into()),
             Err(_) => {
                 let late = || "the provider's process was not ready in time".to_owned();
-                return Err(last.map_or_else(late, ended));
+                return Err(last.as_deref().map_or_else(late, not_running));
             }
         }
     }
