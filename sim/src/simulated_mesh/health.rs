@@ -29,6 +29,7 @@ impl SimulatedMesh {
 
         let nothing = Runs::default();
         let backlog = BTreeMap::new();
+        let failing_handlers = BTreeMap::new();
         let nodes = machine.node.everybody().filter_map(|id| {
             let node = self.nodes.get(self.number_of(id)?)?;
             Some(ObservedNode {
@@ -39,9 +40,11 @@ impl SimulatedMesh {
                 status: machine.node.status(id)?,
                 is_across_gap: machine.node.is_across_gap(id),
                 is_offline: machine.node.is_across_gap(id),
+                is_up_offline: false,
                 serves_http: true,
                 runs: machine.node.runs(id).unwrap_or(&nothing),
                 backlog: &backlog,
+                failing_handlers: &failing_handlers,
                 last_contact: None,
             })
         });

@@ -63,7 +63,7 @@ pub(super) fn assess<'a>(
     if app.components.is_empty() && app.providers.is_empty() {
         let text = "nothing runs, because the app was removed before its failed update; deploy a \
                     version that works, or remove the app";
-        assessor.note(None, HealthFinding::new(Failure, text));
+        assessor.note(None, HealthFinding::new(Failure, UpdateFailed, text));
     }
     let unlabelled = assessor.add_unlabelled(app);
     let backlog = assessor.add_backlogs(app);

@@ -173,6 +173,7 @@ impl World {
         let describe = |one: &Machine| (one.cell.parse().unwrap(), one.labels(), self.runs(*one));
         let described: Vec<(CellName, Labels, Runs)> = self.machines.iter().map(describe).collect();
         let backlog = BTreeMap::new();
+        let failing_handlers = BTreeMap::new();
         let nodes = self.machines.iter().zip(&described).map(|(machine, (cell, labels, runs))| {
             let is_offline = (machine.cell == "ship") != (observer == "ship");
             let is_alive = machine.is_up && !is_offline;
@@ -188,6 +189,7 @@ impl World {
                 serves_http: false,
                 runs,
                 backlog: &backlog,
+                failing_handlers: &failing_handlers,
                 last_contact: None,
             }
         });

@@ -60,6 +60,7 @@ fn survey(lost: &[&str], failure: Option<(&str, ComponentId, &str)>) -> Survey {
 
     let titles = [("north".parse().unwrap(), "Harbour".parse().unwrap())].into_iter().collect();
     let mut facts = MeshFacts { titles, ..MeshFacts::default() };
+    let failing_handlers = Default::default();
     let mut nodes = Vec::new();
     for (number, (name, (cell, labels, runs))) in NODES.iter().zip(&described).enumerate() {
         let is_lost = lost.contains(name);
@@ -75,9 +76,11 @@ fn survey(lost: &[&str], failure: Option<(&str, ComponentId, &str)>) -> Survey {
             status: if is_lost { NodeStatus::Unreachable } else { NodeStatus::Alive },
             is_across_gap: false,
             is_offline: false,
+            is_up_offline: false,
             serves_http: false,
             runs,
             backlog: &backlog,
+            failing_handlers: &failing_handlers,
             last_contact: None,
         });
     }
