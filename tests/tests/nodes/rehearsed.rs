@@ -261,7 +261,9 @@ impl Simulated {
                     self.mesh.edit(*node, key(name), RecordBody::Config(ConfigRecord { value }))
                 }
                 Delete(node, name) => self.mesh.edit(*node, key(name), RecordBody::Tombstone),
-                Publish(node) => self.mesh.publish(*node, &"notes.all".parse().unwrap(), 2),
+                Publish(node) => {
+                    self.mesh.publish(*node, (None, &"notes.all".parse().unwrap()), 2, None).is_ok()
+                }
             };
             assert!(taken, "{step:?}");
             self.passes(1);
