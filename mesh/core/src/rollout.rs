@@ -128,7 +128,7 @@ pub enum Output {
     /// Write this node's reports as a pilot into the records, and pass them to [`Rollouts::handle_pilot`] likewise.
     WritePilot(PilotVerdicts),
     /// Store this for [`Rollouts::handle_kept`], instead of the app's earlier state.
-    Keep(AppName, KeptVersions),
+    Keep(AppName, Box<KeptVersions>),
     /// The parts of the app that apply on this node have changed: ask [`Rollouts::in_force`].
     Changed(AppName),
     /// Report how an update has ended, that it has stopped, or that it is under way again.
@@ -476,7 +476,7 @@ impl Rollouts {
         for (app, shelf) in self.shelves.iter_mut().filter(|(app, _)| self.sites.contains_key(*app))
         {
             let unsaved = shelf.unsaved(self.verdicts.get(self.me, app));
-            out.extend(unsaved.map(|kept| Output::Keep(app.clone(), kept)));
+            out.extend(unsaved.map(|kept| Output::Keep(app.clone(), Box::new(kept))));
         }
         self.wakes = self.unwritten.into_iter().fold(self.wakes, Time::min);
     }

@@ -88,7 +88,7 @@ async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
         match output {
             Output::Write(report) => write(mesh, report.to_record(driver.state.id())).await,
             Output::WritePilot(report) => write(mesh, report.to_record(driver.state.id())).await,
-            Output::Keep(app, kept) => driver.updates.keep(app, kept).await,
+            Output::Keep(app, kept) => driver.updates.keep(app, *kept).await,
             Output::Changed(app) => tracing::debug!(%app, "switched to another version"),
             Output::Ended { app, outcome } => log(&app, &outcome),
         }

@@ -306,7 +306,7 @@ impl Run {
             match output {
                 Output::Write(verdicts) => self.report(number, verdicts.to_record(me)),
                 Output::WritePilot(verdicts) => self.report(number, verdicts.to_record(me)),
-                Output::Keep(_, kept) => self.machines[number].app.kept = Some(kept),
+                Output::Keep(_, kept) => self.machines[number].app.kept = Some(*kept),
                 Output::Changed(_) | Output::Ended { .. } => {
                     self.machines[number].app.is_stale = true
                 }

@@ -152,7 +152,7 @@ impl Machine {
                     self.put_record(key, body, cx);
                 }
                 Output::Keep(app, kept) => {
-                    let ops = vec![Op::AppVersions(app, Box::new(kept))];
+                    let ops = vec![Op::AppVersions(app, kept)];
                     cx.out.push(Effect::Write { ops, then: Then::Nothing });
                 }
                 Output::Changed(_) => {

@@ -468,7 +468,7 @@ impl Chain {
                 Output::WritePilot(report) => {
                     node.store((number, true), (self.writes, Arc::new(Report::Pilot(report))));
                 }
-                Output::Keep(_, kept) => node.kept = Some(kept),
+                Output::Keep(_, kept) => node.kept = Some(*kept),
                 Output::Changed(_) | Output::Ended { .. } => {}
             }
         }
