@@ -7,7 +7,7 @@ mod terminal;
 
 use std::fs;
 
-use wattle_tests::paths;
+use wattle_tests::{paths, servers};
 
 macro_rules! pages {
     ($($test:ident: $page:literal,)*) => {
@@ -47,6 +47,14 @@ pages! {
 async fn the_books_equal_the_receipts_through_a_year_of_a_chain() {
     let test = "the_books_equal_the_receipts_through_a_year_of_a_chain";
     scene::play_as(test, "docs/operate/sites.md", "year").await;
+}
+
+#[tokio::test]
+async fn each_incident_of_the_year_gives_one_start_and_one_end_in_alertmanager() {
+    let test = "each_incident_of_the_year_gives_one_start_and_one_end_in_alertmanager";
+    if servers::is_installed(test, "prometheus-alertmanager") {
+        scene::play_as(test, "docs/operate/sites.md", "year-alerts").await;
+    }
 }
 
 #[test]

@@ -34,6 +34,7 @@ const ONLY_WITH_ALL: &[(&str, &[&str])] = &[
             "a_real_collector",
             "broker",
             "cross_nats",
+            "each_incident_of_the_year",
             "garage",
             "grpc::",
             "health_follows_the_server",

@@ -123,4 +123,21 @@ all_is_booked() {
     await '^equal$' difference
 }
 
+start_alertmanager() {
+    echo "http://$MY_ADDRESS:9090/api/v2/alerts" >"$SCENE/webhook" && touch "$SCENE/alerts" || return
+    (python3 "$FILES/apps/year/alertmanager.py" >alertmanager.log 2>&1 &)
+    await '^OK' curl -s localhost:9093/-/ready
+}
+
+# The next functions do nothing in a year without an Alertmanager.
+add_webhook() { [ ! -e "$SCENE/webhook" ] || wattle alert add "$(<"$SCENE/webhook")"; }
+
+# alert firing|resolved ID: waits until that is the last news of the problem.
+alert() {
+    last() { grep -E " $1\$" "$SCENE/alerts" | tail -n 1; }
+    [ ! -e "$SCENE/webhook" ] || await "^$1 " last "$2"
+}
+
+list_alerts() { cat "$SCENE/alerts"; }
+
 [ ! -e "$SCENE/offset" ] || set_clock "$(<"$SCENE/offset")"
