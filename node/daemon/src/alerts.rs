@@ -85,7 +85,6 @@ impl Alerts {
         let Some(mesh) = self.state.mesh() else { return failing };
         for channel in self.channels() {
             let since = channel.lock().ledger.failure().map(|failure| failure.since);
-            // An upgrade's trial ends by itself.
             let has_no_sender = !mesh.view().alive().any(|node| channel.admits(mesh, node.id));
             if since.is_some() || has_no_sender {
                 failing.insert(channel.name.clone(), since);
@@ -123,12 +122,18 @@ impl Alerts {
             delivery: channels.iter().find(|channel| channel.name == *name).map(delivery),
         };
 
+        // Any node can claim a site, so a claim counts only where no machine has a signed label.
+        let is_bound = |node: NodeId| rights.site_of(node).as_ref() == Some(&site);
+        let has_bound = neighbours().any(|node| is_bound(node.id));
+        let is_recipient =
+            |node: NodeId| if has_bound { is_bound(node) } else { rights.is_at(node, &site) };
+
         let silences = declared.silences.active(WallClock::default().now());
         AlertsReply {
             destinations: declared.destinations.iter().map(info).collect(),
             silences: silences.map(|(id, until)| (id.to_string(), until.0)).collect(),
             recipients: neighbours()
-                .filter(|node| node.is_self || rights.is_at(node.id, &site))
+                .filter(|node| node.is_self || is_recipient(node.id))
                 .map(|node| node.id)
                 .collect(),
             names: neighbours().filter_map(|node| Some((node.id, node.name.clone()?))).collect(),
@@ -155,6 +160,18 @@ impl Alerts {
         let failed =
             |why| ChangeError::Unknown(format!("the test has not reached `{name}`: {why}"));
         sent.await.map_err(failed)
+    }
+
+    /// Deletes the ledgers of destinations that were removed while no task ran for them.
+    fn delete_orphans(&self) {
+        let channels = self.channels();
+        for entry in std::fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+            // The temporary file of a save is hidden.
+            let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
+            if !is_hidden && channels.iter().all(|channel| channel.file != entry.path()) {
+                _ = std::fs::remove_file(entry.path());
+            }
+        }
     }
 
     /// The live nodes that can send to `channel`.

@@ -29,6 +29,9 @@ const MAX_DESCRIBED: usize = 3;
 /// Maximum length of a chat message, in UTF-16 code units. Discord takes 2,000.
 const MAX_TEXT: usize = 1800;
 
+/// Maximum length of one of its lines. One line for each of the four headings always fits.
+const MAX_LINE: usize = 420;
+
 const TEST_TEXT: &str = "This is a test of Wattle's alerts. Nothing needs to be done.";
 
 /// The format of the webhook at `host` and `path`, if only one tool has such URLs.
@@ -66,7 +69,10 @@ impl Formatter<'_> {
     /// The request that delivers `notification`.
     pub fn notification(&self, notification: &Notification) -> Value {
         if self.format != AlertFormat::Alertmanager {
-            return self.chat(&self.lines(notification));
+            let lines: Vec<String> =
+                self.lines(notification).iter().map(|line| one_line(line)).collect();
+            let length: usize = lines.iter().map(|line| line.encode_utf16().count() + 1).sum();
+            return self.chat(&if length <= MAX_TEXT { lines } else { counts(notification) });
         }
 
         let mut alerts = Vec::new();
@@ -137,13 +143,7 @@ impl Formatter<'_> {
         let mut groups = BTreeMap::<_, Vec<&Incident>>::new();
         for change in &notification.changes {
             let incident = change.incident();
-            let heading = match (change, incident.problem.severity) {
-                (Change::Ended(_), _) => (3, "RESOLVED"),
-                (Change::Worsened(_), _) => (1, "NOW CRITICAL"),
-                (_, Severity::Critical) => (0, "CRITICAL"),
-                (_, Severity::Warning) => (2, "WARNING"),
-            };
-            groups.entry((heading, incident.problem.kind)).or_default().push(incident);
+            groups.entry((heading(change), incident.problem.kind)).or_default().push(incident);
         }
 
         let mut lines = Vec::new();
@@ -171,7 +171,6 @@ impl Formatter<'_> {
     }
 
     fn chat(&self, lines: &[String]) -> Value {
-        let lines = fitted(lines);
         let text = lines.join("\n");
         // Nothing in a code block is markup or a mention, and only a backtick could end it.
         let block = || format!("```\n{}\n```", text.replace('`', "'"));
@@ -196,18 +195,43 @@ impl Formatter<'_> {
     }
 }
 
-/// As many of `lines` as fit into a message, without the characters that would begin another line.
-fn fitted(lines: &[String]) -> Vec<String> {
-    let is_break = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
-    let mut fitted = Vec::new();
+/// The heading of a change in a chat, with its place in the message.
+fn heading(change: &Change) -> (u8, &'static str) {
+    match (change, change.incident().problem.severity) {
+        (Change::Ended(_), _) => (3, "RESOLVED"),
+        (Change::Worsened(_), _) => (1, "NOW CRITICAL"),
+        (_, Severity::Critical) => (0, "CRITICAL"),
+        (_, Severity::Warning) => (2, "WARNING"),
+    }
+}
+
+/// The lines of a chat message that has no room for sentences. They still account for every change.
+fn counts(notification: &Notification) -> Vec<String> {
+    let mut groups = BTreeMap::<_, Vec<&str>>::new();
+    for change in &notification.changes {
+        groups.entry(heading(change)).or_default().push(change.incident().problem.id.as_str());
+    }
+
+    let mut lines = Vec::new();
+    for ((_, heading), ids) in groups {
+        lines.push(one_line(&format!("{heading}: {} in all: {}", ids.len(), list(&ids))));
+    }
+    lines.push("  to list the present ones: wattle status --check".into());
+    lines
+}
+
+/// `text`, shortened to [`MAX_LINE`], and without the characters that would begin another line.
+fn one_line(text: &str) -> String {
+    let mut line = String::new();
     let mut length = 0;
-    for line in lines {
-        length += line.encode_utf16().count() + 1;
-        if length > MAX_TEXT {
-            fitted.push("and more; to list all: wattle status --check".into());
+    for c in text.chars() {
+        length += c.len_utf16();
+        if length > MAX_LINE {
+            line.push('…');
             break;
         }
-        fitted.push(line.replace(is_break, " "));
+        let is_break = c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
+        line.push(if is_break { ' ' } else { c });
     }
-    fitted
+    line
 }

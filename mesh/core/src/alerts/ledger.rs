@@ -140,14 +140,22 @@ impl Ledger {
     }
 
     /// Takes the copy of another node on the sender `me`, also if both have sent meanwhile.
-    pub fn absorb(&mut self, me: NodeId, other: Self) {
+    ///
+    /// A node that was cut off has found every site silent, which nobody needs to hear. So the side with fewer open
+    /// incidents prevails, with its queue. The other adds only what it has told the webhook, since that needs an end.
+    pub fn absorb(&mut self, me: NodeId, mut other: Self) {
         if self.revision.covers(&other.revision) || other.revision.covers(&self.revision) {
             return self.follow(other);
         }
 
-        self.tracker.adopt(&other.tracker);
+        if other.tracker.open().count() < self.tracker.open().count() {
+            std::mem::swap(self, &mut other);
+            self.take_over();
+        }
+        for told in other.notifier.firing() {
+            self.tracker.adopt(&other.tracker, &told.problem.id);
+        }
         self.notifier.merge(&other.notifier);
-        self.failure = None;
         for (node, count) in other.revision.0 {
             let own = self.revision.0.entry(node).or_default();
             *own = count.max(*own);

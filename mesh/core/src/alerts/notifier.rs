@@ -126,12 +126,11 @@ impl Notifier {
         self.queue.len()
     }
 
-    /// Joins what two senders have told the webhook. The queues don't fit that union, so they are derived again.
+    /// Adds what another sender has told the webhook.
     pub(super) fn merge(&mut self, other: &Self) {
         for (id, incident) in &other.delivered {
             self.delivered.entry(id.clone()).or_insert_with(|| incident.clone());
         }
-        self.queue.clear();
     }
 
     fn is_full(&self) -> bool {

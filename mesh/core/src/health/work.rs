@@ -60,7 +60,11 @@ pub(super) fn failing_handlers<'a>(
         names.sort();
         let text = format!("{what} fail on {}; see: wattle logs {}", list(&names), app.name);
         let level = if is_taken_over { Warning } else { Failure };
-        findings.push((site, HealthFinding::new(level, ProblemKind::HandlerFailing, text)));
+        let mut finding = HealthFinding::new(level, ProblemKind::HandlerFailing, text);
+        // With its node named, the problem stays open while that is down.
+        finding.cause.node = nodes.first().map(|node| node.id);
+        finding.cause.part = handler.map(|(component, _)| id(component));
+        findings.push((site, finding));
     }
     findings
 }

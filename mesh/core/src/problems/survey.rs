@@ -16,7 +16,7 @@ use super::{
     CertificateState, Condition, MeshFacts, NodeFacts, Problem, ProblemId, ProblemKind, Severity,
     Standing, Subject, site_part,
 };
-use crate::deployment::{Deployment, SiteRef};
+use crate::deployment::{DataLocation, Deployment, SiteRef};
 use crate::health::{AppHealth, FindingLevel, HealthFinding, ServiceState, list};
 
 /// The problems that one node sees at one moment, and the places that it can't see.
@@ -40,6 +40,7 @@ impl Survey {
         for (app, health) in healths {
             surveyor.add_app(deployment, app, &health);
         }
+        surveyor.add_hosted_apps(deployment);
         surveyor.finish()
     }
 
@@ -264,6 +265,39 @@ impl<'f> Surveyor<'f> {
             }
             for finding in &site.findings {
                 self.add_finding(deployment, app, site.site, finding);
+            }
+        }
+    }
+
+    /// Notes which apps run on a machine with a problem, or have their data there. No finding tells of its disk or key.
+    fn add_hosted_apps(&mut self, deployment: &Deployment<'_>) {
+        let mut by_node = BTreeMap::<NodeId, Vec<&mut Problem>>::new();
+        for problem in self.survey.problems.values_mut() {
+            // The findings tell which apps miss a node, and a renewer serves none.
+            let is_judged = matches!(problem.kind, ProblemKind::NodeDown | ProblemKind::Renewer);
+            if let Some(node) = problem.subject.node
+                && problem.subject.app.is_none()
+                && !is_judged
+            {
+                by_node.entry(node).or_default().push(problem);
+            }
+        }
+        if by_node.is_empty() {
+            return;
+        }
+
+        for app in deployment.apps() {
+            let parts = deployment.parts_of(&app.name);
+            for instance in parts.flat_map(|(_, part)| part.instances.values()) {
+                let home = match &instance.data {
+                    Some(DataLocation::On(home)) => Some(*home),
+                    _ => None,
+                };
+                for host in instance.serving.iter().map(|node| node.id).chain(home) {
+                    for problem in by_node.get_mut(&host).into_iter().flatten() {
+                        problem.affects.insert(app.name.clone());
+                    }
+                }
             }
         }
     }

@@ -114,13 +114,14 @@ impl Tracker {
         all
     }
 
-    /// Takes over the open incidents of `other` that this tracker lacks.
-    pub fn adopt(&mut self, other: &Self) {
-        for (id, tracked) in &other.open {
-            if !self.is_open(id) && self.open.len() < MAX_TRACKED {
-                self.pending.remove(id);
-                self.open.insert(id.clone(), Tracked { gone_since: None, ..tracked.clone() });
-            }
+    /// Takes over the open incident that `other` has of the problem `id`, unless this tracker has one.
+    pub fn adopt(&mut self, other: &Self, id: &ProblemId) {
+        if let Some(tracked) = other.open.get(id)
+            && !self.is_open(id)
+            && self.open.len() < MAX_TRACKED
+        {
+            self.pending.remove(id);
+            self.open.insert(id.clone(), Tracked { gone_since: None, ..tracked.clone() });
         }
     }
 

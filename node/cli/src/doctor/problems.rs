@@ -36,7 +36,9 @@ pub(super) fn findings(
             _ => "problems",
         };
         let text = format!("{} ({})", problem.text, problem.id);
-        Some(if problem.is_critical() && problem.needs_action() {
+        // A silence does not make a certificate or a key valid.
+        let counts = problem.needs_action() || check != "problems";
+        Some(if problem.is_critical() && counts {
             Finding::problem(check, text, &problem.advice)
         } else {
             Finding::warning(check, text, &problem.advice)

@@ -26,7 +26,7 @@ pub(crate) struct Channel {
     pub(super) id: Digest,
     /// Cancelled when the destination is removed.
     pub(super) removed: CancellationToken,
-    file: PathBuf,
+    pub(super) file: PathBuf,
     copy: Mutex<LocalCopy>,
     /// Held during a save, so that an older state never overwrites a newer one.
     saving: tokio::sync::Mutex<()>,

@@ -30,6 +30,16 @@ const SUSPENSION: Duration = Duration::from_secs(3);
 /// The time that a node waits for the ledgers of neighbours: after its start, and before it takes the role.
 const NEIGHBOUR_PATIENCE: Duration = Duration::from_secs(15);
 
+/// The time for which a neighbour may go on sending when it is this node's turn. After that, repeated alerts are better
+/// than none.
+const HANDOVER_PATIENCE: Duration = Duration::from_secs(60);
+
+/// The longest delay before another exchange with a neighbour that has failed one.
+const MAX_EXCHANGE_DELAY: Duration = Duration::from_secs(60);
+
+/// Interval between two refreshes without alerts, which only show whether the webhook would get one.
+const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+
 /// Interval between two requests for the key of the URL.
 const KEY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -46,6 +56,13 @@ pub(crate) async fn run(
     let mut records = mesh.watch_records();
     let mut tasks = JoinSet::new();
     let mut running: Vec<Arc<Channel>> = Vec::new();
+
+    let (sweeper, stop_sweep) = (Arc::clone(&alerts), stop.clone());
+    tasks.spawn(async move {
+        if stop_sweep.run_until_cancelled(sleep(NEIGHBOUR_PATIENCE)).await.is_some() {
+            _ = tokio::task::spawn_blocking(move || sweeper.delete_orphans()).await;
+        }
+    });
     loop {
         running.retain(|channel| !channel.removed.is_cancelled());
         for channel in alerts.channels() {
@@ -78,6 +95,10 @@ struct Sender {
     turn_since: Option<Instant>,
     /// The revision that each live neighbour has saved.
     copied: BTreeMap<NodeId, Revision>,
+    /// The neighbours whose last exchange has failed, each with the time of that and the delay before the next.
+    failed: BTreeMap<NodeId, (Instant, Duration)>,
+    /// The neighbours that still send, each with the time at which it first said so.
+    rivals: BTreeMap<NodeId, Instant>,
     /// The revision on this node's disk.
     saved: Revision,
     refreshed: Option<Instant>,
@@ -100,6 +121,8 @@ impl Sender {
             webhook: None,
             turn_since: None,
             copied: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            rivals: BTreeMap::new(),
             saved,
             refreshed: None,
             asked_for_key: None,
@@ -132,11 +155,15 @@ impl Sender {
             self.obtain_key(&holders).await;
         }
         if !is_my_turn || self.alerts.state.stopping().is_cancelled() || self.may_miss_holder() {
+            self.failed.clear();
+            self.rivals.clear();
             return self.resign();
         }
 
         // A neighbour that has been away may have sent meanwhile, so its ledger comes before any decision.
         self.copied.retain(|node, _| holders.contains(node));
+        self.failed.retain(|node, _| holders.contains(node));
+        self.rivals.retain(|node, _| holders.contains(node));
         if !self.commit(&holders).await || !self.take_role(&holders) {
             return;
         }
@@ -224,6 +251,8 @@ impl Sender {
         let revision = self.channel.lock().ledger.revision().clone();
         let mut lacking = holders.to_vec();
         lacking.retain(|node| self.copied.get(node) != Some(&revision));
+        lacking
+            .retain(|node| self.failed.get(node).is_none_or(|(at, delay)| at.elapsed() >= *delay));
 
         let mut may_go_on = true;
         if !lacking.is_empty() {
@@ -231,14 +260,24 @@ impl Sender {
             let client = NodeClient::new(&self.mesh);
             let responses = client.call_many(lacking, &request, EXCHANGE_TIMEOUT).await;
             for (node, response) in responses {
+                let last_failure = self.failed.remove(&node);
+                let rival_since = self.rivals.remove(&node).unwrap_or_else(Instant::now);
+                let is_sending = matches!(response, Ok(Response::Sending));
+                if is_sending {
+                    self.rivals.insert(node, rival_since);
+                }
+
                 match response {
                     Ok(Response::Saved) => _ = self.copied.insert(node, revision.clone()),
-                    Ok(Response::Ahead(ledger)) => may_go_on &= !self.absorb(&ledger),
-                    Ok(Response::Sending) => {
+                    Ok(Response::Ahead(ledger)) if self.absorb(&ledger) => may_go_on = false,
+                    Ok(Response::Sending) if rival_since.elapsed() < HANDOVER_PATIENCE => {
                         self.resign();
                         may_go_on = false;
                     }
-                    Ok(Response::Key(_)) | Err(_) => {}
+                    _ => {
+                        let delay = last_failure.map_or(STEP_INTERVAL, |(_, delay)| 2 * delay);
+                        self.failed.insert(node, (Instant::now(), delay.min(MAX_EXCHANGE_DELAY)));
+                    }
                 }
             }
         }
@@ -260,7 +299,9 @@ impl Sender {
 
     /// Makes the next request, if one is due.
     async fn deliver(&mut self) {
-        let is_refresh_due = self.refreshed.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
+        let is_idle = self.channel.lock().ledger.notifier().firing().next().is_none();
+        let interval = if is_idle { IDLE_REFRESH_INTERVAL } else { REFRESH_INTERVAL };
+        let is_refresh_due = self.refreshed.is_none_or(|at| at.elapsed() >= interval);
         let now = self.alerts.state.now();
         let request = self.channel.format_with(&self.mesh, |formatter| {
             let copy = self.channel.lock();
@@ -268,7 +309,6 @@ impl Sender {
             match notifier.next() {
                 _ if !copy.ledger.may_send(now) => None,
                 Some(notification) => Some((formatter.notification(notification), true)),
-                // Even without alerts, this shows whether the webhook would get one.
                 None if is_refresh_due => Some((formatter.refresh(notifier.firing())?, false)),
                 None => None,
             }

@@ -185,14 +185,14 @@ fn a_webhook_that_was_down_gets_the_incidents_that_it_has_missed_in_order() {
 #[test]
 fn the_queue_of_a_dead_webhook_is_bounded_and_leaves_no_start_without_its_end() {
     let mut office = Office { is_webhook_down: true, ..Office::default() };
-    for shop in 0..150 {
-        office.run(30, &shops((0..150).map(|other| if other == shop { Down } else { Up })));
+    for shop in 0..300 {
+        office.run(30, &shops((0..300).map(|other| if other == shop { Down } else { Up })));
     }
-    office.run(60, &shops([Up; 150]));
+    office.run(60, &shops([Up; 300]));
     assert_eq!(office.ledger.notifier().waiting(), 256);
 
     office.is_webhook_down = false;
-    office.run(400, &shops([Up; 150]));
+    office.run(400, &shops([Up; 300]));
     assert!(office.told().len() > 100 && office.told().values().all(|told| told == "se"));
 }
 
@@ -212,6 +212,24 @@ fn after_two_senders_were_apart_everything_that_either_has_started_ends() {
     one.ledger.absorb(node(1000), other.ledger);
     one.run(60, &shops([Up, Up]));
     assert_eq!(one.received.len(), 2);
+}
+
+#[test]
+fn a_node_that_was_cut_off_neither_reports_all_sites_nor_drops_what_waits() {
+    for is_sender_again in [false, true] {
+        let mut connected = Office { is_webhook_down: true, ..Office::default() };
+        let mut cut_off = Office { is_webhook_down: true, sender: 1, ..Office::default() };
+        connected.run(60, &shops([Down, Up, Up]));
+        connected.run(60, &shops([Up; 3]));
+        cut_off.run(120, &shops([Down; 3]));
+
+        let (mut office, other) =
+            if is_sender_again { (cut_off, connected) } else { (connected, cut_off) };
+        office.ledger.absorb(node(1000 + office.sender), other.ledger);
+        office.is_webhook_down = false;
+        office.run(120, &shops([Up; 3]));
+        assert_eq!(office.told(), BTreeMap::from([(SILENT.to_owned(), "se".to_owned())]));
+    }
 }
 
 #[derive(Debug, Clone)]

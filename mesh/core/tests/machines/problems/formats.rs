@@ -49,9 +49,14 @@ fn a_thousand_silent_sites_are_two_lines_in_a_chat_and_long_names_still_fit() {
 
     let mut long = incidents(3);
     long.iter_mut().for_each(|incident| incident.problem.text = "🏪".repeat(400));
-    let sent = request(Discord, long.into_iter().map(Change::Started));
+    let ends = long.clone().into_iter().map(Change::Ended);
+    let sent = request(Discord, long.into_iter().map(Change::Started).chain(ends));
     let content = sent["content"].as_str().unwrap();
-    assert!(content.encode_utf16().count() <= 2000 && content.contains("and more"), "{content}");
+    assert!(content.encode_utf16().count() <= 2000, "{content}");
+    for line in ["CRITICAL: 3 in all: site-silent/shop-0", "RESOLVED: 3 in all: site-silent/shop-0"]
+    {
+        assert!(content.contains(line), "{content}");
+    }
 }
 
 #[test]

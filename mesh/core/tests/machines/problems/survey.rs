@@ -9,7 +9,7 @@ use wattle_mesh_core::deployment::{DataLocation, Deployment, ObservedNode, Store
 use wattle_mesh_core::health::{AppHealth, HealthObserver};
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::problems::Standing::{Down, Offline, Up};
-use wattle_mesh_core::problems::{MeshFacts, NodeFacts, ProblemId, ProblemKind, Survey};
+use wattle_mesh_core::problems::{Condition, MeshFacts, NodeFacts, ProblemId, ProblemKind, Survey};
 use wattle_mesh_core::statement::{Runs, StartFailure};
 
 use super::{node, shops};
@@ -40,6 +40,15 @@ fn app(name: &str) -> App {
 
 /// The office's survey while the nodes `lost` are down, and `failure` names a node, a part and its error.
 fn survey(lost: &[&str], failure: Option<(&str, ComponentId, &str)>) -> Survey {
+    survey_with(lost, failure, |_| {})
+}
+
+/// The same, after `change` has altered the facts.
+fn survey_with(
+    lost: &[&str],
+    failure: Option<(&str, ComponentId, &str)>,
+    change: impl FnOnce(&mut MeshFacts),
+) -> Survey {
     let describe = |name: &str| {
         let cell: CellName = name.split('-').next().unwrap().parse().unwrap();
         let role = if name == "hq-1" { "office" } else { "till" };
@@ -102,6 +111,7 @@ fn survey(lost: &[&str], failure: Option<(&str, ComponentId, &str)>) -> Survey {
     let observer = HealthObserver { node: node(0), is_leaf: false, update: &|_| None };
     let healths =
         apps.iter().map(|app| (&app.name, AppHealth::assess(&deployment, app, &observer)));
+    change(&mut facts);
     Survey::of(&facts, &deployment, healths)
 }
 
@@ -153,6 +163,15 @@ fn a_failing_store_at_the_office_is_one_problem_for_all_shops_and_never_quotes_i
         ["app-failing/sales/hq critical 1: sales/books fails on hq-1 at hq"]
     );
     assert_eq!(survey.problems()[0].advice(), "read the error: wattle status sales --site cell=hq");
+}
+
+#[test]
+fn a_full_disk_affects_the_apps_that_have_data_on_it() {
+    let survey = survey_with(&[], None, |facts| {
+        facts.nodes.get_mut(&node(0)).unwrap().conditions.insert(Condition::DiskFull);
+    });
+    let text = "hq-1 at hq has a full disk, so stores refuse writes";
+    assert_eq!(lines(&survey), [format!("low-disk/{} critical 3: {text}", node(0).short())]);
 }
 
 #[test]
