@@ -312,6 +312,7 @@ impl<'a> Run<'a> {
     }
 
     fn end(&mut self) {
+        self.work.finish(self.scenario);
         if self.ask(Jury::end) {
             self.first_breach();
         }

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
-use wattle_contracts::id::{AppName, ComponentId};
-use wattle_contracts::record::Version;
-use wattle_mesh_core::health::{ServiceState, SiteHealth};
+use wattle_contracts::id::{AppName, CellName, ComponentId, LabelCondition as _};
+use wattle_contracts::record::{UpdateFailure, Version};
+use wattle_mesh_core::health::{FindingLevel, ServiceState, SiteHealth};
+use wattle_mesh_core::problems::ProblemKind;
 use wattle_mesh_core::routes::Routes;
 
 use super::record::with_names;
@@ -72,6 +73,8 @@ pub(super) struct Judge<'a> {
     reasons: Vec<Reason>,
     /// The names of all failures, expected or not.
     failures: Vec<WorkName>,
+    /// The apps of the handlers that never succeeded.
+    apps_with_failed_work: BTreeSet<AppName>,
 }
 
 impl fmt::Display for RunResult {
@@ -101,7 +104,15 @@ impl<'a> Judge<'a> {
         work: &'a Work,
         has_code: bool,
     ) -> Self {
-        Self { scenario, mesh, work, has_code, reasons: Vec::new(), failures: Vec::new() }
+        Self {
+            scenario,
+            mesh,
+            work,
+            has_code,
+            reasons: Vec::new(),
+            failures: Vec::new(),
+            apps_with_failed_work: BTreeSet::new(),
+        }
     }
 
     /// The verdict. A run that `is_over` has reached its end; any other has stopped at a violation.
@@ -109,7 +120,7 @@ impl<'a> Judge<'a> {
         let mut work = Vec::new();
         if is_over {
             work = self.judge_tasks();
-            self.judge_gaps();
+            self.judge_surroundings();
             self.judge_updates();
             self.judge_faults();
             self.work.declared.iter().for_each(|(app, index)| self.judge_app(app, *index));
@@ -148,6 +159,11 @@ impl<'a> Judge<'a> {
         let count =
             WorkCount { name: name.to_string(), tried: all.tried, succeeded: all.succeeded };
 
+        // A handler that the scenario never calls only gets its row.
+        if all.tried == 0 && matches!(task, Task::Subscription(_) | Task::Timer(..)) {
+            return Some(count);
+        }
+
         let named = || sites.iter().filter_map(|(site, tally)| Some((site.as_ref()?, tally)));
         if all.succeeded == 0 {
             let only =
@@ -157,12 +173,27 @@ impl<'a> Judge<'a> {
             return Some(count);
         }
         for (site, tally) in named() {
-            if tally.succeeded == 0 && tally.tried >= MIN_SITE_ATTEMPTS {
+            if tally.succeeded == 0
+                && tally.tried >= MIN_SITE_ATTEMPTS
+                && !self.is_stray(task, handler.as_ref(), site)
+            {
                 let name = WorkName { at: Some(site.clone()), ..name.clone() };
                 self.never_succeeded(name, tally, handler.as_ref());
             }
         }
         Some(count)
+    }
+
+    /// Whether a step that may use any node was made at a `site` without an instance of its per-site `handler`.
+    fn is_stray(&self, task: &Task, handler: Option<&ComponentId>, site: &str) -> bool {
+        let (Task::Load(index), Some(id)) = (task, handler) else { return false };
+        let Scenario { load, nodes, .. } = self.scenario;
+        let is_anywhere = load.get(*index).is_some_and(|load| load.on.len() == nodes.len());
+        let spec = self.scenario.versions_of(&id.app).find_map(|app| app.components.get(&id.name));
+        let Some(spec) = spec.filter(|spec| is_anywhere && spec.per.is_some()) else {
+            return false;
+        };
+        !nodes.iter().any(|node| node.cell().as_str() == site && spec.on.matches(&node.labels))
     }
 
     /// The name of a task, and the component that does its work.
@@ -213,6 +244,7 @@ impl<'a> Judge<'a> {
         {
             text += &format!("; the last error of {id}: {error}");
         }
+        self.apps_with_failed_work.extend(handler.map(|id| id.app.clone()));
         self.fail(name, text, handler.is_some_and(|id| self.depends_on_gap(id)));
     }
 
@@ -231,29 +263,50 @@ impl<'a> Judge<'a> {
         // A real component can't decode the response of a stub.
         let stubs = &self.scenario.made_up;
         let is_real = self.has_code && !stubs.contains(handler);
-        reached.iter().any(|id| self.work.gaps.contains_key(id) || is_real && stubs.contains(id))
+        reached.iter().any(|id| self.has_gap(id) || is_real && stubs.contains(id))
     }
 
-    /// A component that ignores the error would otherwise pass without having done its work.
-    fn judge_gaps(&mut self) {
-        for (component, gaps) in &self.work.gaps {
-            self.reasons.extend(gaps.iter().map(|what| Reason {
-                result: RunResult::Inconclusive,
-                name: format!("component {component}"),
-                text: what.clone(),
-            }));
+    /// Whether `component` has tried something that could not be simulated, and the scenario does not expect that.
+    fn has_gap(&self, component: &ComponentId) -> bool {
+        self.work.gaps.contains_key(component)
+            && !self.scenario.expect.expects(&WorkName::new("component", component))
+    }
+
+    /// A component that ignores its errors would otherwise pass without having done its work.
+    fn judge_surroundings(&mut self) {
+        let work = self.work;
+        for (component, gaps) in &work.gaps {
+            let is_doubtful = self.has_gap(component);
+            for what in gaps {
+                self.fail(WorkName::new("component", component), what.clone(), is_doubtful);
+            }
+        }
+        for (component, what) in &work.denials {
+            self.fail(WorkName::new("component", component), what.clone(), false);
+        }
+
+        let is_doubtful = work.gaps.keys().any(|component| self.has_gap(component));
+        for (host, kinds) in &work.outside {
+            if kinds.values().all(|exchanges| exchanges.answered == 0) {
+                let text = "it was contacted, and never answered".to_owned();
+                self.fail(WorkName::new("outside", host), text, is_doubtful);
+            }
         }
     }
 
     fn judge_updates(&mut self) {
-        for (index, by_node) in &self.work.failed_updates {
-            if let Some((declared, why)) =
-                self.scenario.apps.get(*index).zip(by_node.values().next())
-            {
-                let name = WorkName::new("update", &declared.app.name).at_time(declared.at);
-                let text = format!("the new version has failed: {}", with_names(why, self.mesh));
-                self.fail_declaration(*index, name, text);
-            }
+        let Self { scenario, mesh, work, .. } = *self;
+        for (index, by_node) in &work.failed_updates {
+            let Some(declared) = scenario.apps.get(*index) else { continue };
+            let is_meant = |failure: &UpdateFailure| {
+                mesh.number_of(failure.node).is_some_and(|number| declared.fails_on.has(number))
+            };
+            let Some(failure) = by_node.values().min_by_key(|failure| is_meant(failure)) else {
+                continue;
+            };
+            let name = WorkName::new("update", &declared.app.name).at_time(declared.at);
+            let text = format!("the new version has failed: {}", with_names(&failure.why, mesh));
+            self.fail_app(&declared.app.name, name, text, is_meant(failure));
         }
     }
 
@@ -278,38 +331,42 @@ impl<'a> Judge<'a> {
         let has_app =
             |number: &usize| mesh.machine(*number).is_some_and(|it| it.desired.app(app).is_some());
         let observers: Vec<usize> = (0..mesh.len()).filter(has_app).collect();
-        let troubles = |number| {
+        let has_reason = self.apps_with_failed_work.contains(app);
+        let troubles = |number: usize| {
             mesh.health(number, app, |health| {
-                health.sites.iter().filter_map(Trouble::of).collect::<Vec<_>>()
+                let sites = health.sites.iter();
+                sites.filter_map(|site| Trouble::of(site, has_reason)).collect::<Vec<_>>()
             })
         };
         let Some(seen) = observers.iter().copied().max_by_key(view).and_then(troubles) else {
-            return self.fail_declaration(
-                index,
-                WorkName::new("app", app),
-                "no running node has it".into(),
-            );
+            let text = "no running node has it".to_owned();
+            return self.fail_app(app, WorkName::new("app", app), text, false);
         };
 
+        let fails_on =
+            self.scenario.apps.get(index).map(|it| it.fails_on.clone()).unwrap_or_default();
         for mut trouble in seen {
+            let site = trouble.site.clone();
+            let is_there = |number: &usize| {
+                let both = site.as_ref().zip(mesh.labels_of(*number));
+                both.is_some_and(|((label, value), labels)| match labels.get(label) {
+                    Some(own) => own == value,
+                    None => label == CellName::LABEL && CellName::of(labels).as_str() == value,
+                })
+            };
             // A site that is still cut off tells its own state. One without a running node is the scenario's doing.
             if trouble.state == ServiceState::NoContact {
-                let is_there = |number: &usize| {
-                    let site = trouble.site.as_ref().zip(mesh.labels_of(*number));
-                    site.is_some_and(|((label, value), labels)| labels.get(label) == Some(value))
-                };
                 let own = observers.iter().copied().find(is_there).and_then(troubles);
-                let own = own.into_iter().flatten().find(|own| own.site == trouble.site);
-                let Some(own) = own else { continue };
+                let Some(own) = own.into_iter().flatten().find(|own| own.site == site) else {
+                    continue;
+                };
                 trouble = own;
             }
+            let is_meant = fails_on.iter().any(|number| is_there(&number));
             let name =
                 WorkName { at: trouble.site.map(|(_, value)| value), ..WorkName::new("app", app) };
-            self.fail_declaration(
-                index,
-                name,
-                format!("it does not serve at the end: {}", trouble.text),
-            );
+            let text = format!("it does not serve at the end: {}", trouble.text);
+            self.fail_app(app, name, text, is_meant);
         }
     }
 
@@ -343,11 +400,10 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Adds a failure of the declaration `index`. One with `fails-on` is meant to fail.
-    fn fail_declaration(&mut self, index: usize, name: WorkName, text: String) {
-        let Some(declared) = self.scenario.apps.get(index) else { return };
-        if declared.fails_on.is_empty() {
-            let has_gap = self.work.gaps.keys().any(|id| id.app == declared.app.name);
+    /// Adds a failure of `app`, which `is_meant` if the scenario causes it with `fails-on`.
+    fn fail_app(&mut self, app: &AppName, name: WorkName, text: String, is_meant: bool) {
+        if !is_meant {
+            let has_gap = self.work.gaps.keys().any(|id| id.app == *app && self.has_gap(id));
             return self.fail(name, text, has_gap);
         }
         self.reasons.push(Reason { result: RunResult::Passed, name: name.to_string(), text });
@@ -377,11 +433,14 @@ struct Trouble {
 }
 
 impl Trouble {
-    fn of(health: &SiteHealth<'_>) -> Option<Self> {
-        if health.state.is_fine() {
+    /// If the verdict `has_reason` that names a failed handler, it needs no second one.
+    fn of(health: &SiteHealth<'_>, has_reason: bool) -> Option<Self> {
+        let mut causes = health.findings.iter().filter(|it| it.level < FindingLevel::Warning);
+        let worst = causes.find(|it| !has_reason || it.kind != Some(ProblemKind::HandlerFailing));
+        if health.state.is_fine() || (worst.is_none() && health.state != ServiceState::NoContact) {
             return None;
         }
-        let text = health.findings.first().map(|worst| match &worst.error {
+        let text = worst.map(|worst| match &worst.error {
             Some(error) => format!("{}: {error}", worst.text),
             None => worst.text.clone(),
         });

@@ -6,8 +6,8 @@ use serde::Serialize;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{AppName, CellName, ComponentId, LocalName};
 use wattle_contracts::message::{Group, MessageId};
-use wattle_contracts::record::{RecordKey, TimerRuns};
-use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::record::{RecordKey, TimerRun, TimerRuns, UpdateFailure};
+
 use wattle_mesh_core::rollout::Outcome;
 
 use crate::scenario::Scenario;
@@ -66,18 +66,22 @@ pub(super) struct Work {
     pub(super) tallies: BTreeMap<Task, BTreeMap<Option<String>, Tally>>,
     /// The steps under way, with their sites. Several may change the same record.
     awaited: BTreeMap<Awaited, Vec<(Task, Option<String>)>>,
-    /// The start of the last run of each timer that was counted, by node.
-    timer_runs: BTreeMap<(usize, Task), UnixMillis>,
+    /// The last run of each timer, by node.
+    timer_runs: BTreeMap<(usize, Task), TimerRun>,
+    /// Number of messages that were published for each group.
+    published: BTreeMap<Group, u64>,
     /// The index of each app's latest declaration.
     pub(super) declared: BTreeMap<AppName, usize>,
     /// The reason why a declaration's update has failed, by the node that has seen it.
-    pub(super) failed_updates: BTreeMap<usize, BTreeMap<usize, String>>,
+    pub(super) failed_updates: BTreeMap<usize, BTreeMap<usize, UpdateFailure>>,
     /// The last line that each component has logged, which is its error if a call then fails.
     said: BTreeMap<ComponentId, String>,
     /// The error of each component's last failed call.
     pub(super) errors: BTreeMap<ComponentId, String>,
     /// The attempts of each component that could not be simulated.
     pub(super) gaps: BTreeMap<ComponentId, BTreeSet<String>>,
+    /// The first socket operation of each component that no link grants.
+    pub(super) denials: BTreeMap<ComponentId, String>,
     /// By host and kind of request.
     pub(super) outside: BTreeMap<String, BTreeMap<String, Exchanges>>,
 }
@@ -103,7 +107,12 @@ impl Work {
     pub(super) fn see(&mut self, event: &TimedEvent, scenario: &Scenario) {
         match &event.what {
             SimEvent::Observed(observation) => self.observe(event.node, observation, scenario),
-            SimEvent::Published { id, .. } => self.end(&Awaited::Message(*id), None),
+            SimEvent::Published { id, groups } => {
+                for group in groups {
+                    *self.published.entry(group.clone()).or_default() += 1;
+                }
+                self.end(&Awaited::Message(*id), None);
+            }
             SimEvent::Acknowledged { key, .. } if !self.awaited.is_empty() => {
                 self.end(&Awaited::Record(event.node, key.clone()), None);
             }
@@ -132,8 +141,7 @@ impl Work {
         match observation {
             Observation::Call { call, failure } => self.end(&Awaited::Call(*call), failure.clone()),
             Observation::Delivery { group, failure } => {
-                let site = group.site.as_ref().map(|site| site.value().to_owned());
-                let task = Task::Subscription(Group::new(group.app.clone(), group.name.clone()));
+                let (task, site) = subscription_of(group);
                 self.handled(task, site, failure.clone());
             }
             Observation::Timers(report) => self.timers_ran(node, report, scenario),
@@ -146,6 +154,9 @@ impl Work {
                 exchanges.unanswered += u64::from(!is_answered);
                 exchanges.last.clone_from(content);
             }
+            Observation::Denied { component, what } => {
+                self.denials.entry(component.clone()).or_insert_with(|| what.clone());
+            }
             Observation::Unsimulated { component, what } => {
                 let gaps = self.gaps.entry(component.clone()).or_default();
                 if gaps.len() < MAX_GAPS {
@@ -155,19 +166,49 @@ impl Work {
         }
     }
 
+    /// Adds the declared handlers that were never called, with the messages that were published for them in vain.
+    pub(super) fn finish(&mut self, scenario: &Scenario) {
+        for declared in self.declared.values().filter_map(|index| scenario.apps.get(*index)) {
+            let app = &declared.app;
+            let timers = app.timers.iter().map(|it| Task::Timer(app.name.clone(), it.name.clone()));
+            let groups = app.subscriptions.iter().map(|it| it.group.clone());
+            let groups = groups.map(|name| Task::Subscription(Group::new(app.name.clone(), name)));
+            for task in timers.chain(groups) {
+                self.tallies.entry(task).or_default();
+            }
+        }
+
+        for (group, count) in &self.published {
+            let (task, site) = subscription_of(group);
+            if let Some(sites) = self.tallies.get_mut(&task) {
+                let last_error = Some("no message has reached the subscriber".to_owned());
+                sites.entry(site).or_insert(Tally { tried: *count, succeeded: 0, last_error });
+            }
+        }
+    }
+
     /// Counts the runs that have ended. A node writes the same run several times.
     fn timers_ran(&mut self, node: usize, report: &TimerRuns, scenario: &Scenario) {
-        for (name, run) in report.timers.iter().filter(|(_, run)| run.ended.is_some()) {
-            let task = Task::Timer(report.app.clone(), name.clone());
-            if self.timer_runs.insert((node, task.clone()), run.began) == Some(run.began) {
-                continue;
-            }
+        for (name, run) in &report.timers {
             let per = scenario.versions_of(&report.app).find_map(|app| {
                 let timer = app.timers.iter().find(|timer| timer.name == *name)?;
                 app.components.get(&timer.component)?.per.as_ref()
             });
             let site = per.and_then(|label| report.sites.get(label).cloned());
-            self.handled(task, site, run.failure.clone());
+            let task = Task::Timer(report.app.clone(), name.clone());
+
+            let before = self.timer_runs.insert((node, task.clone()), run.clone());
+            let is_new = before.as_ref().is_none_or(|before| before.began != run.began);
+            let was_running = before.is_some_and(|it| it.ended.is_none() && !it.interrupted);
+            // A run that lasts until the next one is never recorded as ended. Its successor tells how it went.
+            if is_new && was_running && run.count > 1 {
+                let failure =
+                    (run.failed > 0).then(|| "it failed until it was due again".to_owned());
+                self.handled(task.clone(), site.clone(), failure);
+            }
+            if run.ended.is_some() && (is_new || was_running) {
+                self.handled(task, site, run.failure.clone());
+            }
         }
     }
 
@@ -176,7 +217,7 @@ impl Work {
         let by_node = self.failed_updates.entry(*index).or_default();
         match outcome {
             Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
-                by_node.insert(node, failure.why.clone());
+                by_node.insert(node, failure.clone());
             }
             Outcome::Done | Outcome::UnderWay => _ = by_node.remove(&node),
         }
@@ -212,4 +253,10 @@ impl Tally {
             None => self.succeeded += 1,
         }
     }
+}
+
+/// The task of a queue, and its site.
+fn subscription_of(group: &Group) -> (Task, Option<String>) {
+    let task = Task::Subscription(Group::new(group.app.clone(), group.name.clone()));
+    (task, group.site.as_ref().map(|site| site.value().to_owned()))
 }

@@ -8,7 +8,7 @@ use wattle_contracts::message::Group;
 use super::{LoadKind, ScheduledLoad};
 
 /// The first words of names.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 12] = [
     "apply",
     "update",
     "app",
@@ -19,6 +19,8 @@ const KINDS: [&str; 10] = [
     "subscription",
     "timer",
     "fault",
+    "component",
+    "outside",
 ];
 
 /// The name of a step, subscription, timer or app, such as `timer factory/poll at north`.

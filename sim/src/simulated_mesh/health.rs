@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{App, StoreInstance};
 use wattle_mesh_core::deployment::{
     DataLocation, Deployment, ObservedNode, SiteRef, StoreLocations,
 };
 use wattle_mesh_core::health::{AppHealth, HealthObserver};
 use wattle_mesh_core::homes::HomeDirectory;
+use wattle_mesh_core::outcomes::{self, FailingHandlers};
 use wattle_mesh_core::statement::Runs;
 
 use super::SimulatedMesh;
@@ -29,7 +30,9 @@ impl SimulatedMesh {
 
         let nothing = Runs::default();
         let backlog = BTreeMap::new();
-        let failing_handlers = BTreeMap::new();
+        let failing = |id| (id, outcomes::take(&mut machine.node.labels(id).clone()));
+        let failing: BTreeMap<NodeId, FailingHandlers> =
+            machine.node.everybody().map(failing).collect();
         let nodes = machine.node.everybody().filter_map(|id| {
             let node = self.nodes.get(self.number_of(id)?)?;
             Some(ObservedNode {
@@ -44,7 +47,7 @@ impl SimulatedMesh {
                 serves_http: true,
                 runs: machine.node.runs(id).unwrap_or(&nothing),
                 backlog: &backlog,
-                failing_handlers: &failing_handlers,
+                failing_handlers: failing.get(&id)?,
                 last_contact: None,
             })
         });

@@ -38,6 +38,13 @@ pub enum Observation {
         /// Whether it was answered or accepted.
         is_answered: bool,
     },
+    /// A component has tried a socket operation that no link grants.
+    Denied {
+        /// The component.
+        component: ComponentId,
+        /// The attempt, and the denial.
+        what: String,
+    },
     /// A component has tried something that is neither simulated nor scripted.
     Unsimulated {
         /// The component.

@@ -93,7 +93,10 @@ impl ScriptedNetwork {
     }
 
     fn deny(&self, what: impl Display) {
-        self.queue.lock().say(&self.source, format!("{} may not {what}", self.source));
+        let what = format!("it may not {what}");
+        let mut queue = self.queue.lock();
+        queue.say(&self.source, what.clone());
+        queue.observe(Observation::Denied { component: self.source.clone(), what });
     }
 
     fn lookups(&self) -> MutexGuard<'_, Lookups> {
@@ -194,6 +197,7 @@ impl Peer {
 
         let greets = |reply: &&Reply| reply.request.as_ref().is_some_and(|it| it.is_empty());
         if let Some(greeting) = host.replies_at(now.caller, self.port).find(greets) {
+            self.record(&[], true);
             self.respond(now, greeting, &[]);
         }
     }

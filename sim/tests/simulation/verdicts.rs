@@ -98,15 +98,24 @@ fn a_step_without_an_effect_fails_the_run_by_its_name() {
 
 #[test]
 fn a_route_that_never_succeeds_at_one_site_fails_the_run() {
-    let outcome = outcome("[[request]]\nevery = '1s'\n");
-    ends(&outcome, RunResult::Failed, &["request GET / at hq: all "]);
-    assert_eq!(outcome.verdict.reasons.len(), 1, "{:#?}", outcome.verdict);
+    let outcome = outcome("fails-on = 'south'\n[[request]]\nevery = '1s'\n");
+    ends(&outcome, RunResult::Failed, &["failed: request GET / at south: all "]);
+    // The office has no instance, so its failures don't count.
+    ends(&outcome, RunResult::Failed, &["expected: app factory at south"]);
+    assert_eq!(outcome.verdict.reasons.len(), 2, "{:#?}", outcome.verdict);
+}
+
+#[test]
+fn messages_that_never_arrive_fail_the_run() {
+    let cut = "[[fault]]\nat = '18s'\ncut = 'south'\n";
+    let outcome = outcome(&(publish("hq", "sensors.oven") + cut));
+    ends(&outcome, RunResult::Failed, &["subscription factory/factory at south", "no message"]);
 }
 
 #[test]
 fn a_handler_that_always_fails_fails_the_run_unless_that_is_expected() {
     for (component, name) in
-        [("office", "timer factory/report"), ("analysis", "subscription factory/analysis at north")]
+        [("office", "timer factory/report"), ("analysis", "subscription factory/factory at north")]
     {
         let load = publish("north", "sensors.oven");
         let broken = format!("{load}[component.'factory/{component}']\nfails = '100%'\n");
@@ -124,8 +133,12 @@ fn a_handler_that_always_fails_fails_the_run_unless_that_is_expected() {
 
 #[test]
 fn an_app_that_does_not_serve_at_the_end_fails_the_run() {
-    let outcome = outcome("change.component.office.on.cell = 'nowhere'\n");
-    ends(&outcome, RunResult::Failed, &["app factory", "factory/office waits for a machine"]);
+    let outcome = outcome("change.component.office.on.cell = 'nowhere'\nfails-on = 'south'\n");
+    ends(
+        &outcome,
+        RunResult::Failed,
+        &["failed: app factory", "factory/office waits for a machine"],
+    );
 }
 
 #[test]

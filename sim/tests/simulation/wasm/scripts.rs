@@ -77,6 +77,7 @@ fn a_socket_needs_its_grant_and_a_script() {
         ("tcp 10.0.0.6 7", RunResult::Failed, ["call a/dialer run", "PermissionDenied"]),
         ("tcp plc.example 503", RunResult::Failed, ["call a/dialer run", "PermissionDenied"]),
         ("listen 0.0.0.0 80", RunResult::Failed, ["call a/dialer run", "PermissionDenied"]),
+        ("udp 10.0.0.6 7", RunResult::Failed, ["component a/dialer", "may not reach 10.0.0.6:7"]),
         ("tcp 10.0.0.5 9", RunResult::Failed, ["call a/dialer run", "UnexpectedEof"]),
         (
             "tcp other.example 7",
@@ -134,6 +135,24 @@ fn a_device_is_reachable_only_from_the_nodes_of_its_script() {
     assert!(near.has_passed(), "{:#?}", near.verdict);
     let far = played(&scenario(&["dialer", "echo"], SOCKETS, &script("echo")));
     ends(&far, RunResult::Failed, &["call a/dialer run", "ConnectionRefused"]);
+    ends(&far, RunResult::Failed, &["outside 10.0.0.5", "never answered"]);
+}
+
+#[test]
+fn a_handler_that_has_stopped_working_by_the_end_fails_the_run() {
+    let more = format!(
+        "{DEVICES}[[publish]]\nsubject = 'commands'\ntext = 'modbus plc.example 502'\nevery = '5s'\n\
+         [[fault]]\nat = '40s'\nrefuse = 'plc.example'\n"
+    );
+    let outcome = played(&scenario(&["dialer"], SOCKETS, &more));
+    ends(&outcome, RunResult::Failed, &["failed: app a", "fail on dialer"]);
+}
+
+#[test]
+fn a_scenario_can_accept_what_is_not_simulated() {
+    let expect = "[expect]\nfailures = ['component a/dialer', 'call a/dialer run']\n";
+    let outcome = played(&scenario(&["dialer"], SOCKETS, &(dial("tcp other.example 7") + expect)));
+    ends(&outcome, RunResult::Passed, &["expected: component a/dialer", "has no script"]);
 }
 
 const WEB: &str = r#"

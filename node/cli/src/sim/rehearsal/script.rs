@@ -85,6 +85,11 @@ impl Script {
         let mut notes = self.notes(new.filter(|_| code.is_some()));
         let baseline = code.as_ref().map(|code| run_without_faults(&scenario, code));
         let has_run_code = baseline.as_ref().is_some_and(|run| run.counts.executed > 0);
+        let work = baseline.iter().flat_map(|run| &run.verdict.work);
+        let failing = work.filter(|work| work.tried > 0 && work.succeeded == 0);
+        notes.extend(
+            failing.map(|work| format!("`{}` never succeeded, even without faults", work.name)),
+        );
         let failure = new
             .zip(baseline)
             .and_then(|(new, run)| run.failed_updates.get(new.app.name.as_str()).cloned());
