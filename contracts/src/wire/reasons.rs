@@ -74,6 +74,8 @@ pub enum Reason<'a> {
     LacksValue,
     /// The backend of this provider failed its check when the app was applied.
     BackendFailed(&'a LocalName),
+    /// A provider's program has started, and answers its health check with an error. An outage's start precedes it.
+    ProgramUnhealthy,
     /// A manifest is refused because of the entry at this position.
     InManifest {
         /// The name of the manifest's file.
@@ -130,6 +132,7 @@ impl fmt::Display for Reason<'_> {
             Self::AfterRestore => f.write_str("after the restore: "),
             Self::LacksValue => f.write_str("its site has no valid value for "),
             Self::BackendFailed(provider) => write!(f, "provider `{provider}`: "),
+            Self::ProgramUnhealthy => f.write_str("the program runs, and reports: "),
             Self::InManifest { file, line, column } => write!(f, "{file}:{line}:{column}: "),
             Self::NoSuchPath => f.write_str("the API has no such path"),
             Self::UnreadableRequest => f.write_str("Failed to deserialize"),
@@ -155,7 +158,7 @@ impl Reason<'_> {
             | Self::NotLeading
             | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
-            Self::Migrated | Self::NotSubscribed => text.contains(&fixed),
+            Self::Migrated | Self::NotSubscribed | Self::ProgramUnhealthy => text.contains(&fixed),
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),
             Self::DiskFull => {
                 text.starts_with(&fixed) || NO_SPACE.iter().any(|end| text.ends_with(end))
@@ -257,6 +260,7 @@ mod tests {
             (Reason::BackendFull, "x", "no room: x"),
             (Reason::BackendFailed(&target.name), "x", "provider `web`: x"),
             (Reason::InManifest { file: "app.toml", line: 3, column: 8 }, "x", "app.toml:3:8: x"),
+            (Reason::ProgramUnhealthy, "x", "the program runs, and reports: x"),
             (Reason::NoSuchPath, "", "the API has no such path"),
             (Reason::UnreadableRequest, "", "Failed to deserialize"),
         ] {

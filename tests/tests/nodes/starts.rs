@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use serde_json::Value;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
+use wattle_tests::requirement::programs;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, ports};
 
@@ -146,6 +147,32 @@ async fn a_broker_whose_program_exits_fails_apply() {
 async fn a_store_whose_program_exits_fails_apply_before_any_request() {
     let here = a_program_that_exits_fails_apply("wasi:keyvalue", "asked");
     tokio::join!(here, a_program_that_exits_fails_apply("wasi:keyvalue", "other"));
+}
+
+#[tokio::test]
+async fn a_program_that_runs_without_its_device_leaves_the_app_declared() {
+    const PROGRAM: &str = "#!/usr/bin/env python3
+from wattle_provider import KeyValue, serve
+
+class Device(KeyValue):
+    def health(self):
+        raise RuntimeError('the PLC is off')
+
+serve(lambda welcome: Device())
+";
+    if !programs("a_program_that_runs_without_its_device_leaves_the_app_declared", &["python3"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    fs::set_permissions(mesh.folder(), Permissions::from_mode(0o711)).unwrap();
+    let node = mesh.node("a").args(["--allow-processes", mesh.publisher().public()]).start().await;
+    mesh.publisher().sign_beside(&mesh.write("device.py", PROGRAM)).await;
+    let app =
+        "app = 'hall'\n[provider.device]\ncontract = 'wasi:keyvalue'\nprocess = 'device.py'\n";
+
+    let said = node.apply(&mesh.write("app.toml", app)).await.ok();
+    assert!(said.starts_with("declared hall") && said.contains("the PLC is off"), "{said}");
+    fails(&node, "the PLC is off").await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Waiting for the backends of an app whose components run.
 //!
 //! A program or a model is part of the app, so the command fails if it can't start. A server is not, and its password may
-//! be put afterwards: while it fails, the app is only declared.
+//! be put afterwards: while it fails, the app is only declared. The same holds for the device of a program that runs.
 
 use std::time::{Duration, Instant};
 
@@ -98,8 +98,10 @@ impl BackendWatch<'_> {
             let is_open = if one.is_suspect {
                 one.must_start
             } else {
-                // A broker may refuse a subscription after it has accepted the login.
-                one.is_broker || !eligible().any(|node: &NodeInfo| node.is_self)
+                let is_checked = eligible().any(|node: &NodeInfo| node.is_self)
+                    && self.manifest.site.settings_of(name).next().is_none();
+                // A broker may refuse a subscription after the login, and a program may start on only some nodes.
+                one.is_broker || one.must_start || !is_checked
             };
             if is_open && eligible().any(is_alive) {
                 awaited.push(one);
@@ -128,12 +130,13 @@ impl BackendWatch<'_> {
                 let name = &info.id.name;
                 if let Some((node, why)) = info.failing.first_key_value() {
                     let (node, why) = (reply.names.short(*node), shown(why));
+                    let is_fatal = one.must_start && !Reason::ProgramUnhealthy.matches(&why);
                     let since = *one.failing_since.get_or_insert_with(Instant::now);
-                    if one.must_start && (is_over || since.elapsed() >= FAILURE_TIME) {
+                    if is_fatal && (is_over || since.elapsed() >= FAILURE_TIME) {
                         return Err(NotRunning::Failing { id: info.id.clone(), node, why }.into());
                     }
                     notes.push(format!("provider `{name}` on {node}: {why}"));
-                    is_settled &= !one.must_start;
+                    is_settled &= !is_fatal;
                     continue;
                 }
 

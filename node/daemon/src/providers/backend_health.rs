@@ -145,6 +145,11 @@ pub(super) fn watches(
     if users.iter().any(|user| providers.running.actor(user).is_some()) {
         return true;
     }
+    // A node that is alone for a moment, as after a reboot, would keep a program or model that it never needs.
+    let is_loaded = matches!(&spec.kind, ProviderKind::Backend(backend) if backend.runs_on_node());
+    if is_loaded && spec.on.is_empty() {
+        return false;
+    }
     let view = mesh.view();
     let mut others =
         view.alive().filter(|other| !other.is_self && carries(&other.about.labels, &spec.on));

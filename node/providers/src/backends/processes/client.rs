@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_provider::protocol::{Answer, Request};
 
 use super::Program;
@@ -160,7 +161,12 @@ impl Client {
     /// Runs the health check. The error is meant for an operator.
     pub(crate) async fn check(&self) -> Result<(), BackendError> {
         tokio::select! {
-            answered = self.read(Request::Health) => Ok(answered.map(drop)?),
+            answered = self.read(Request::Health) => match answered {
+                Err(Failure::Answered { why, .. }) => {
+                    Err(BackendError::other(Reason::ProgramUnhealthy.with(why)))
+                }
+                answered => answered.map(drop).map_err(BackendError::from),
+            },
             why = self.crash_loop() => Err(Failure::Away(not_running(&why)).into()),
         }
     }
