@@ -58,6 +58,8 @@ pub(crate) enum Input {
     Store(Arc<StoreCall>),
     /// No call: the component is only instantiated.
     Instantiate,
+    /// The same, at a start without an update. That proves nothing in a rehearsal.
+    Start,
 }
 
 /// The output of a call. Empty if the callee is a stub.

@@ -196,7 +196,8 @@ impl Machine {
         }
         let time = if check.is_some() { StartupProbe::TIMEOUT } else { LimitSpec::MAX_TIME };
         let (function, input) = match check.map(|check| check.probe) {
-            None | Some(StartupProbe::Instantiate) => ("instantiate", Input::Instantiate),
+            None => ("instantiate", Input::Start),
+            Some(StartupProbe::Instantiate) => ("instantiate", Input::Instantiate),
             Some(StartupProbe::Request(request)) => match pack_probe(&request) {
                 Ok(request) => ("handle", Input::Http(request)),
                 Err(error) => return self.probe_ended(number, Err(error), cx),

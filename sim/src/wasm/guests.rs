@@ -80,7 +80,7 @@ type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send
 struct Execution<T> {
     token: T,
     actor: Arc<Actor>,
-    /// `None` for an instantiation, which is no call and so proves nothing in a rehearsal.
+    /// `None` for [`Input::Start`], which is not counted.
     function: Option<String>,
     state: ExecutionState,
     /// The fuel whose time has passed.
@@ -140,8 +140,8 @@ impl<T> Guests<T> {
             Ok(begun) => begun,
             Err(error) => return vec![GuestOutput::Ended(token, Err(error))],
         };
-        let is_call = !matches!(job.input, Input::Instantiate);
-        let function = is_call.then(|| job.function.to_owned());
+        let is_counted = !matches!(job.input, Input::Start);
+        let function = is_counted.then(|| job.function.to_owned());
         let deadline = now.plus(job.time.min(code::limits(spec).time));
         let execution =
             Execution { token, actor, function, state, charged: 0, busy_until: now, deadline };
@@ -295,7 +295,7 @@ fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallF
                 pack_response(&response.map(|body| body.to_vec())).map(|bytes| bytes.to_vec())
             })
         }
-        Input::Instantiate => {
+        Input::Instantiate | Input::Start => {
             Box::pin(async move { actor.instantiate(context).await.map(|()| Vec::new()) })
         }
         input @ (Input::Text(_) | Input::Nothing) => {

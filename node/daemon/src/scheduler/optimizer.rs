@@ -5,13 +5,16 @@ use std::sync::{Arc, Weak};
 use anyhow::Result;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use wattle_contracts::call::Source;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
+use wattle_mesh_core::rollout::StartupProbe;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
-use wattle_runtime::Actor;
+use wattle_runtime::{Actor, ActorConfig, CallContext};
 
-use super::probe::instantiate;
+use super::isolated::IsolatedHost;
+use crate::apps::ComponentConfig;
 use crate::artifacts::{ArtifactLoader, load_optimized};
 
 pub(super) struct Optimizer {
@@ -31,16 +34,22 @@ impl Optimizer {
     }
 
     /// Queues an actor that has just begun to serve, if it has baseline code.
-    pub(super) fn optimize(self: &Arc<Self>, actor: &Arc<Actor>, spec: &ComponentSpec) {
+    pub(super) fn optimize(
+        self: &Arc<Self>,
+        actor: &Arc<Actor>,
+        spec: &ComponentSpec,
+        config: &ComponentConfig,
+    ) {
         if !actor.component().is_baseline() {
             return;
         }
         let (optimizer, id, spec) = (Arc::clone(self), actor.id().clone(), spec.clone());
+        let config = config.clone();
         // The queue must not keep the code of a replaced version in memory.
         let actor = Arc::downgrade(actor);
         tokio::spawn(async move {
             let _turn = optimizer.turn.lock().await;
-            if let Err(why) = optimizer.replace(&id, spec, actor).await {
+            if let Err(why) = optimizer.replace(&id, spec, config, actor).await {
                 tracing::warn!(component = %id, %why, "can't optimize the component; it keeps its slower code");
             }
         });
@@ -50,14 +59,23 @@ impl Optimizer {
         self: &Arc<Self>,
         id: &ComponentId,
         spec: ComponentSpec,
+        config: ComponentConfig,
         actor: Weak<Actor>,
     ) -> Result<()> {
         let (optimizer, compiled) = (Arc::clone(self), id.clone());
         let bound = spawn_blocking(move || optimizer.bind_optimized(&compiled, &spec, &actor));
         let Some((old, new)) = bound.await?? else { return Ok(()) };
 
-        // The optimized code runs on another engine, with other limits.
-        instantiate(&new).await?;
+        // The optimized code runs on another engine, with other limits. The start has had the effects of an initialization.
+        let host = IsolatedHost::default();
+        let config = ActorConfig { id: id.clone(), config, limits: new.limits().clone() };
+        let isolated = Actor::new(new.component(), config, Arc::new(host.clone()))?;
+        let context = CallContext::untimed(Source::Gateway);
+        let made = StartupProbe::judge_instance(isolated.instantiate(context).await);
+        if !host.was_called() {
+            made?;
+        }
+
         if self.running.replace_code(&old, new) {
             tracing::info!(component = %id, "switched to optimized code");
         }

@@ -17,11 +17,12 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between two attempts to get an instance while none is free.
 const FREE_INSTANCE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Instantiates `actor` once, within the time limit of its calls. A lack of free instances proves nothing either way,
-/// so it waits for one.
-pub(super) async fn instantiate(actor: &Actor) -> Result<(), ProbeError> {
+/// Instantiates `actor` once, within `time` and the time limit of its calls. A lack of free instances proves nothing
+/// either way, so it waits for one.
+pub(super) async fn instantiate(actor: &Actor, time: Duration) -> Result<(), ProbeError> {
     loop {
-        match actor.instantiate(CallContext::untimed(Source::Gateway)).await {
+        let context = CallContext::new(Source::Gateway, Instant::now() + time);
+        match actor.instantiate(context).await {
             Err(error) if error.kind == ErrorKind::Overloaded => {}
             made => return StartupProbe::judge_instance(made),
         }
@@ -34,9 +35,7 @@ pub(super) async fn instantiate(actor: &Actor) -> Result<(), ProbeError> {
 pub(super) async fn probe(probe: &StartupProbe, actor: &Actor) -> Result<(), ProbeError> {
     let context = CallContext::new(Source::Gateway, Instant::now() + StartupProbe::TIMEOUT);
     let asked = match probe {
-        StartupProbe::Instantiate => {
-            return StartupProbe::judge_instance(actor.instantiate(context).await);
-        }
+        StartupProbe::Instantiate => return instantiate(actor, StartupProbe::TIMEOUT).await,
         StartupProbe::Request(asked) => asked,
     };
     let host = HeaderValue::from_str(&asked.host).map_err(|error| asked.failed(error))?;

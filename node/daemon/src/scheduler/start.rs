@@ -6,7 +6,7 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::ComponentSpec;
+use wattle_contracts::record::{ComponentSpec, LimitSpec};
 use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
 use wattle_mesh_core::rollout::ProbeError;
 use wattle_mesh_core::sites;
@@ -68,7 +68,7 @@ impl Started {
     pub(super) fn serve(self, starter: &Starter, id: &ComponentId, spec: ComponentSpec) {
         let (digest, publisher) = (spec.digest, spec.publisher);
         starter.running.insert(id.clone(), spec.clone(), Arc::clone(&self.actor));
-        starter.optimizer.optimize(&self.actor, &spec);
+        starter.optimizer.optimize(&self.actor, &spec, &self.config);
         starter.secrets.values().give(id, &spec, &self.config);
         tracing::info!(component = %id, %digest, "started");
         starter.audit.note(AuditEvent::ComponentStarted {
@@ -147,7 +147,7 @@ impl Starter {
                         starter.refresher.as_probed(&mesh, &id.app, probed).await
                     }
                     Some(check) => probe(&check.probe, &started.actor).await,
-                    None => instantiate(&started.actor).await,
+                    None => instantiate(&started.actor, LimitSpec::MAX_TIME).await,
                 };
                 passed.map_err(|error| {
                     StartError::Check(schemas.explain(starter.reported_failure(&id, error)))
@@ -222,7 +222,9 @@ impl Starter {
     ) -> Result<Started, StartError> {
         let config = read_config(self, id, spec).await.map_err(StartError::Check)?;
         let started = self.prepare(mesh, id, spec, config, host).await?;
-        instantiate(&started.actor).await.map_err(|error| StartError::Check(error.to_string()))?;
+        instantiate(&started.actor, LimitSpec::MAX_TIME)
+            .await
+            .map_err(|error| StartError::Check(error.to_string()))?;
         Ok(started)
     }
 
