@@ -63,7 +63,11 @@ impl<'a> FaultTolerance<'a> {
         let mut needed = BTreeSet::new();
         for (id, _) in own {
             needed.insert(id);
-            needed.extend(deployment.dependencies(id).into_iter().flatten());
+            for targets in deployment.dependencies(id) {
+                if !tolerance.add_alternatives(deployment, &targets) {
+                    needed.extend(targets);
+                }
+            }
         }
         for id in needed {
             if let Some(part) = deployment.part(id) {
@@ -74,6 +78,26 @@ impl<'a> FaultTolerance<'a> {
             tolerance.add_gateways(deployment, app);
         }
         tolerance
+    }
+
+    /// Adds one need for `targets` that can replace each other, if they are several shared components on this side of
+    /// any air gap. Returns whether they are.
+    fn add_alternatives(&mut self, deployment: &Deployment<'a>, targets: &[&ComponentId]) -> bool {
+        let [first, _, ..] = targets else { return false };
+        let mut nodes = BTreeMap::new();
+        for target in targets {
+            let part = deployment.part(target);
+            let part = part.filter(|part| matches!(part.spec, PartSpec::Component(_)));
+            let shared = part.and_then(|part| part.instances.get(&None));
+            let Some(shared) = shared.filter(|one| !is_all_offline(one.eligible.iter().copied()))
+            else {
+                return false;
+            };
+            let up = able(shared, |node| node.is_alive());
+            nodes.extend(up.into_iter().map(|node| (node.id, node)));
+        }
+        self.add((Need::Component(ComponentId::clone(first)), None), nodes.into_values());
+        true
     }
 
     fn add_part(
@@ -128,13 +152,18 @@ impl<'a> FaultTolerance<'a> {
     fn add_gateways(&mut self, deployment: &Deployment<'a>, app: &App) {
         for route in &app.http {
             let id = ComponentId::new(app.name.clone(), route.component.clone());
-            let sites = deployment.part(&id).into_iter().flat_map(|part| part.instances.keys());
-            for site in sites.filter(|site| site.is_none_or(|site| is_known(deployment, site))) {
+            for (site, instance) in deployment.part(&id).into_iter().flat_map(|it| &it.instances) {
+                if site.is_some_and(|site| !is_known(deployment, site)) {
+                    continue;
+                }
                 let mut gateways: Vec<_> = match site {
                     Some(site) => deployment.nodes_at(*site).to_vec(),
                     None => deployment.nodes().collect(),
                 };
                 gateways.retain(|node| node.serves_http && carries(node.labels, &route.on));
+                // No request crosses an air gap.
+                let is_beyond_gap = is_all_offline(instance.eligible.iter().copied());
+                gateways.retain(|node| node.is_offline == is_beyond_gap);
                 // A mesh or a site that never had a gateway is not missing one.
                 if !gateways.is_empty() {
                     let is_up = up_among(&gateways);

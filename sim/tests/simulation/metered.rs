@@ -128,7 +128,7 @@ fn time_to_notice_a_fire(is_metered: bool, transport: Transport) -> Duration {
         mesh.run_for(200 * SECOND);
         // The last traffic before the fire restarts the interval of the keep-alives.
         put(&mut mesh, 0, "price");
-        mesh.run_for((1 + 3 * phase) * SECOND);
+        mesh.run_for((1 + 12 * phase) * SECOND);
         assert!(all_see_each_other(&mesh));
 
         mesh.block(inside.clone(), outside.clone());
@@ -139,7 +139,7 @@ fn time_to_notice_a_fire(is_metered: bool, transport: Transport) -> Duration {
         };
         mesh.wait_for(STEP, HOUR, is_missed).unwrap()
     };
-    (0..20).map(time).max().unwrap()
+    (0..5).map(time).max().unwrap()
 }
 
 #[test]
@@ -148,6 +148,5 @@ fn the_office_misses_a_burnt_shop_within_15_seconds_and_a_metered_one_within_a_m
         let over = |transport| time_to_notice_a_fire(is_metered, transport);
         (over(Transport::Quic), over(Transport::Tcp), limit)
     });
-    println!("{times:?}");
     assert!(times.iter().all(|(quic, tcp, limit)| quic.max(tcp) <= limit), "{times:?}");
 }

@@ -265,6 +265,34 @@ fn the_office_names_both_tills_of_a_ship_but_none_of_a_shop_with_a_tiebreaker() 
     assert_eq!(named(Store::Majority { replicas: 3, has_tiebreaker: false }), [("hq", 0)]);
 }
 
+#[test]
+fn components_of_another_app_that_replace_each_other_are_needed_only_together() {
+    let machine = |cell| Machine { cell, number: 0, is_up: true, can_run: true };
+    let world = World { machines: CELLS.map(machine).to_vec(), store: Store::Single };
+    let mut front = App::new("front".parse().unwrap());
+    let anywhere = ComponentSpec { on: Default::default(), ..component("till", None) };
+    front.components.insert("web".parse().unwrap(), anywhere);
+    let mut prices = App::new("prices".parse().unwrap());
+    for role in ["office", "till"] {
+        prices.components.insert(role.parse().unwrap(), component(role, None));
+    }
+    let apps = [front, prices];
+    let contract: ContractId = "example:shop/prices".parse().unwrap();
+    let (web, targets) = (id("front/web"), [id("prices/office"), id("prices/till")]);
+
+    let needed = |count: usize| {
+        world.seen_from("hq", |all| {
+            let nodes: Vec<ObservedNode<'_>> = all.nodes().copied().collect();
+            let links = targets[..count].iter().map(|to| (&web, &contract, to));
+            let all = Deployment::new(&apps, links, &nodes, &StoreLocations::new());
+            let tolerance = FaultTolerance::new(&all, &[&apps[0]], &|_, _, _| true);
+            tolerance.single.into_keys().collect::<Vec<NodeId>>()
+        })
+    };
+    assert_eq!(needed(1), [machine("hq").id()]);
+    assert!(needed(2).is_empty());
+}
+
 proptest! {
     #[test]
     fn the_office_names_each_machine_without_which_a_site_would_fail(world in world()) {
