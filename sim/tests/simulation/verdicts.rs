@@ -98,7 +98,8 @@ fn a_step_without_an_effect_fails_the_run_by_its_name() {
 
 #[test]
 fn a_route_that_never_succeeds_at_one_site_fails_the_run() {
-    let outcome = outcome("fails-on = 'south'\n[[request]]\nevery = '1s'\n");
+    let more = "fails-on = 'south'\n[[request]]\nevery = '1s'\n[expect]\noff = ['placement']\n";
+    let outcome = outcome(more);
     ends(&outcome, RunResult::Failed, &["failed: request GET / at south: all "]);
     // The office has no instance, so its failures don't count.
     ends(&outcome, RunResult::Failed, &["expected: app factory at south"]);
