@@ -260,11 +260,22 @@ impl Change {
     }
 }
 
-/// The queues at `site` and those that wait for it, by node, with the nodes that have not answered.
-pub(crate) async fn of_site(args: &NodeArgs, site: &StoreSite) -> Result<serde_json::Value> {
-    let holders = OutboxScope::at(site).holders(args, false).await?;
+/// The queues at `site` and those that wait for it, by node, with the nodes that have not answered. Outside the site,
+/// only the nodes in `may_ask` are asked.
+pub(crate) async fn of_site(
+    args: &NodeArgs,
+    site: &StoreSite,
+    may_ask: &[NodeId],
+) -> Result<serde_json::Value> {
+    let mut holders = OutboxScope::at(site).holders(args, false).await?;
+    let mut spared = holders.others();
+    spared.retain(|node| holders.queues_at(*node).is_some() && !may_ask.contains(node));
+    for node in &spared {
+        holders.selected.remove(node);
+    }
+
     let (nodes, unanswered) = list(&holders, args).await?;
-    Ok(serde_json::json!({ "nodes": nodes, "unanswered": unanswered }))
+    Ok(serde_json::json!({ "nodes": nodes, "unanswered": unanswered, "spared": spared.len() }))
 }
 
 async fn list<'a>(

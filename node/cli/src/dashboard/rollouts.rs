@@ -14,9 +14,6 @@ use super::sites::key;
 use super::summary::is_false;
 use crate::upgrade::describe::{absentees, covered, failure, hours, missing_zones};
 
-/// The state of a rollout that has failed and does not go on.
-const STOPPED: &str = "stopped";
-
 /// A new version on its way through the mesh.
 #[derive(Serialize)]
 pub(super) struct Rollout<'a> {
@@ -44,6 +41,9 @@ pub(super) struct Rollout<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<&'a str>,
     steps: BTreeMap<String, Step<'a>>,
+    /// The words for the headline, if an upgrade has failed. The node lists no problem for that.
+    #[serde(skip)]
+    pub(super) trouble: Option<&'static str>,
 }
 
 /// The part of one site or node in a rollout.
@@ -92,6 +92,7 @@ impl<'a> Rollout<'a> {
             notes: Vec::new(),
             detail: Some(&update.text),
             steps: BTreeMap::new(),
+            trouble: None,
         };
         let Some(all) = &update.sites else { return rollout };
 
@@ -109,12 +110,24 @@ impl<'a> Rollout<'a> {
     /// `None` unless an upgrade is declared.
     pub(super) fn of_upgrade(reply: &'a UpgradeReply) -> Option<Self> {
         let declared = reply.upgrade.as_ref()?;
-        let state = if failure(reply).is_some() || !reply.stopped_sites.is_empty() {
-            STOPPED
-        } else if covered(reply).all(|node| node.state.is_final()) {
-            "done"
-        } else {
+        let has_unable = covered(reply).any(|node| node.state == UpgradeState::Unable);
+        let is_unheard = |site: &CellName| {
+            declared.release.covers(site) && reply.nodes.iter().all(|node| node.cell != *site)
+        };
+        let has_stopped = failure(reply).is_some() || !reply.stopped_sites.is_empty();
+        let state = if has_stopped {
+            "stopped"
+        } else if !covered(reply).all(|node| node.state.is_final()) {
             "updating"
+        } else if has_unable || reply.offline_sites.iter().any(is_unheard) {
+            "partial"
+        } else {
+            "done"
+        };
+        let trouble = if has_stopped {
+            Some("the upgrade of Wattle has stopped")
+        } else {
+            has_unable.then_some("not all machines can take the upgrade of Wattle")
         };
 
         let mut notes = absentees(reply);
@@ -132,11 +145,8 @@ impl<'a> Rollout<'a> {
             notes,
             detail: None,
             steps: covered(reply).map(step).collect(),
+            trouble,
         })
-    }
-
-    pub(super) fn has_stopped(&self) -> bool {
-        self.state == STOPPED
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) struct SiteSummary {
     /// The time of the last contact or bundle, if there is no contact now.
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<u64>,
-    machines: Vec<NodeId>,
+    pub(super) machines: Vec<NodeId>,
 }
 
 /// The way in which the responding node hears of a site.
@@ -94,6 +94,11 @@ pub(super) fn key(label: &str, value: &str) -> String {
     if label == CellName::LABEL { value.into() } else { format!("{label}={value}") }
 }
 
+/// Whether this is the [`key`] of a cell.
+pub(super) fn is_cell(key: &str) -> bool {
+    !key.contains('=')
+}
+
 /// The site that has this [`key`].
 pub(super) fn site_of(key: &str) -> StoreSite {
     let (label, value) = key.split_once('=').unwrap_or((CellName::LABEL, key));
@@ -117,9 +122,23 @@ pub(super) fn sites(state: &MeshState, facts: &MeshFacts) -> Sites {
         let Some(key) = key_of_health(health) else { continue };
         sites.entry(key).or_insert_with(|| SiteSummary::of_app(health)).add_app(health);
     }
+
+    let mut of_machines = BTreeMap::<NodeId, Vec<&ProblemInfo>>::new();
     for problem in state.present_problems() {
+        if let Some(node) = problem.node.filter(|_| problem.app.is_none()) {
+            of_machines.entry(node).or_default().push(problem);
+        }
         if let Some(site) = key_of_problem(problem).and_then(|key| sites.get_mut(&key)) {
             site.add_problem(problem);
+        }
+    }
+
+    // The problem of a machine names only its cell.
+    for (_, site) in sites.iter_mut().filter(|(key, _)| !is_cell(key)) {
+        let own = site.machines.iter().filter_map(|node| of_machines.get(node)).flatten();
+        let own: Vec<&ProblemInfo> = own.copied().collect();
+        for problem in own {
+            site.add_severity(problem);
         }
     }
     sites
@@ -176,15 +195,18 @@ impl SiteSummary {
     }
 
     fn add_problem(&mut self, problem: &ProblemInfo) {
-        self.state = self.state.min(if self.has_last_failed_by(problem) {
-            SiteState::Failing
+        if self.has_last_failed_by(problem) {
+            self.state = SiteState::Failing;
         } else if problem.kind == ProblemKind::SiteSilent.name() {
-            SiteState::NoContact
-        } else if problem.is_critical() {
-            SiteState::Critical
+            self.state = self.state.min(SiteState::NoContact);
         } else {
-            SiteState::Warning
-        });
+            self.add_severity(problem);
+        }
+    }
+
+    fn add_severity(&mut self, problem: &ProblemInfo) {
+        let state = if problem.is_critical() { SiteState::Critical } else { SiteState::Warning };
+        self.state = self.state.min(state);
     }
 }
 

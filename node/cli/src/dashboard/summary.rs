@@ -123,6 +123,9 @@ struct ComponentSummary<'a> {
     calls: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     failed: Option<u64>,
+    /// Whether those sums lack a node that runs it.
+    #[serde(skip_serializing_if = "is_false")]
+    partial: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<FailureSummary<'a>>,
 }
@@ -349,6 +352,7 @@ impl<'a> ComponentSummary<'a> {
             publisher: component.publisher.to_string(),
             calls: sum(|stats| stats.calls),
             failed: sum(|stats| stats.failures),
+            partial: component.running.iter().any(|node| !reported.contains_key(node)),
             last: failures.max_by_key(|failure| failure.at),
         }
     }

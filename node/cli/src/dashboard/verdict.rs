@@ -9,7 +9,7 @@ use wattle_mesh_core::problems::ProblemKind;
 use wattle_node_api::{AppHealthInfo, HealthState, NodeInfo, ProblemInfo};
 
 use super::rollouts::Rollout;
-use super::sites::{Contact, Sites, key_of_health, key_of_problem};
+use super::sites::{Contact, Sites, is_cell, key_of_health, key_of_problem};
 use super::source::MeshState;
 use crate::output::counted;
 
@@ -107,12 +107,12 @@ fn headline(state: &MeshState, sites: &Sites, upgrade: Option<&Rollout<'_>>) -> 
     let bad = failures(state, sites)
         .or_else(|| (critical > 0).then(|| needing_action(critical, "critical problem")));
     let unread = state.problems_unread.as_ref().map(|_| "the problems can't be read".to_owned());
-    let has_stopped = upgrade.is_some_and(Rollout::has_stopped);
+    let failed_upgrade = upgrade.and_then(|upgrade| upgrade.trouble).map(str::to_owned);
     let clauses = [
         (Level::Bad, bad),
         (Level::Unknown, silence(sites, &silenced)),
         (Level::Unknown, unread),
-        (Level::Attention, has_stopped.then(|| "the upgrade of Wattle has stopped".to_owned())),
+        (Level::Attention, failed_upgrade),
     ];
     let (levels, texts): (Vec<Level>, Vec<String>) =
         clauses.into_iter().filter_map(|(level, text)| Some((level, text?))).unzip();
@@ -120,11 +120,7 @@ fn headline(state: &MeshState, sites: &Sites, upgrade: Option<&Rollout<'_>>) -> 
     let (level, mut text) = match levels.first() {
         Some(worst) => (*worst, texts.join("; ")),
         None if !due.is_empty() => (Level::Attention, needing_action(due.len(), "problem")),
-        None if !silenced.is_empty() => {
-            let silenced = counted(silenced.len() as u64, "silenced problem");
-            (Level::Silenced, format!("nothing needs action, apart from {silenced}"))
-        }
-        None => without_problems(state),
+        None => without_problems(state, &silenced),
     };
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
@@ -170,7 +166,16 @@ fn failures(state: &MeshState, sites: &Sites) -> Option<String> {
 /// The sites without contact, except those for which an operator has `silenced` that.
 fn silence(sites: &Sites, silenced: &[&ProblemInfo]) -> Option<String> {
     let lost = sites.iter().filter(|(_, site)| site.contact == Contact::Lost);
-    let mut keys: BTreeSet<String> = lost.map(|(key, _)| key.clone()).collect();
+    let (others, cells): (Vec<_>, Vec<_>) = lost.partition(|(key, _)| !is_cell(key));
+
+    // A site of another label that lies in silent cells has no problem of its own.
+    let covered: BTreeSet<&NodeId> = cells.iter().flat_map(|(_, site)| &site.machines).collect();
+    let others = others.into_iter().filter(|(_, site)| {
+        site.machines.is_empty() || site.machines.iter().any(|node| !covered.contains(node))
+    });
+    let mut keys: BTreeSet<String> =
+        cells.iter().copied().chain(others).map(|(key, _)| key.clone()).collect();
+
     let expected = silenced.iter().filter(|it| it.kind == ProblemKind::SiteSilent.name());
     for key in expected.copied().filter_map(key_of_problem) {
         keys.remove(&key);
@@ -188,14 +193,22 @@ fn named(keys: &BTreeSet<String>, sites: &Sites) -> String {
 }
 
 /// An app that starts, or has a warning that may yet pass, is not a problem. It is not green either.
-fn without_problems(state: &MeshState) -> Clause {
+fn without_problems(state: &MeshState, silenced: &[&ProblemInfo]) -> Clause {
     let apps = state.apps.apps.iter().map(|app| Some((app.name.as_str(), app.health.as_ref()?)));
     let Some(all) = apps.collect::<Option<Vec<(&str, &AppHealthInfo)>>>() else {
         return (Level::Unknown, "this node is too old to report the health of apps".into());
     };
-    let unsettled: Vec<_> = all.iter().copied().filter(|(_, it)| it.needs_attention).collect();
+    let is_excused = |name: &str| {
+        silenced.iter().any(|problem| problem.affects.iter().any(|app| app.as_str() == name))
+    };
+    let unsettled: Vec<(&str, &AppHealthInfo)> =
+        all.iter().copied().filter(|(name, it)| it.needs_attention && !is_excused(name)).collect();
 
     match (unsettled.as_slice(), all.as_slice()) {
+        ([], _) if !silenced.is_empty() => {
+            let silenced = counted(silenced.len() as u64, "silenced problem");
+            (Level::Silenced, format!("nothing needs action, apart from {silenced}"))
+        }
         ([], []) => (Level::Good, "no app is declared yet".into()),
         ([], [(name, health)]) => (Level::Good, format!("the app {name} {}", health.summary)),
         ([], all) => (Level::Good, format!("all {} apps serve", all.len())),
@@ -339,10 +352,56 @@ pub(super) mod tests {
 
         let mut closed_for_holidays = chain("unreachable", "no-contact");
         closed_for_holidays.problems[0].silenced_until = Some(9);
+        closed_for_holidays.problems[0].affects.insert("chain".parse().unwrap());
         assert_eq!(
             said(&closed_for_holidays),
             ["silenced", "Nothing needs action, apart from 1 silenced problem.", "no-contact"]
         );
+    }
+
+    #[test]
+    fn a_silence_does_not_excuse_another_app() {
+        let unrelated = json!({ "severity": "warning", "affects": [], "silenced_until": 9 });
+        let state = with(chain("alive", "starting"), "low-disk", &unrelated);
+        assert_eq!(said(&state), ["attention", "The app chain is starting.", "warning"]);
+    }
+
+    #[test]
+    fn a_site_of_another_label_has_the_problems_of_its_machines_and_is_missed_once() {
+        let per_shop = |mut state: MeshState| {
+            let site = &mut state.apps.apps[0].health.as_mut().unwrap().sites[0];
+            (site.label, site.name) = (Some("shop".into()), Some("7".into()));
+            state
+        };
+        let full = json!({ "affects": [], "node": id(2) });
+        let state = with(per_shop(chain("alive", "serving")), "low-disk", &full);
+        assert_eq!(crate::dashboard::summary_of(&state)["sites"]["shop=7"]["state"], "critical");
+
+        let silent = per_shop(chain("unreachable", "no-contact"));
+        assert_eq!(said(&silent)[1], "No contact with north.");
+    }
+
+    #[test]
+    fn an_upgrade_is_not_done_or_green_if_a_machine_could_not_take_it() {
+        let ending_in = |node_state: &str| {
+            let release = json!({
+                "version": "9.0.0", "programs": {}, "healthy_seconds": 1, "deadline_seconds": 1,
+            });
+            let node = json!({
+                "node": id(2), "cell": "north", "state": node_state, "is_reachable": true, "is_offline": false,
+            });
+            let reply = json!({
+                "upgrade": { "release": release, "at": 1, "by": "" }, "nodes": [node], "offline_sites": [],
+                "partial": false,
+            });
+            let upgrade = serde_json::from_value(reply).unwrap();
+            let state = MeshState { upgrade, ..chain("alive", "serving") };
+            let summary = crate::dashboard::summary_of(&state);
+            [summary["upgrade"]["state"].clone(), summary["verdict"]["level"].clone()]
+        };
+        assert_eq!(ending_in("done"), ["done", "good"]);
+        assert_eq!(ending_in("unable"), ["partial", "attention"]);
+        assert_eq!(ending_in("rolled-back"), ["stopped", "attention"]);
     }
 
     #[test]

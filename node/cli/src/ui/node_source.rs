@@ -84,8 +84,7 @@ impl NodeSource {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let mut apps: AppsReply = client.get("/v1/apps").await?;
         let mut asker = Asker::new(&self.args, &nodes)?;
-        let mut asked = without_metered_line(&nodes.nodes);
-        asked.retain(|node| asker.is_in_range(*node));
+        let asked = pollable(&asker, &nodes);
         asker.keep_to(&asked, &nodes);
         call_stats::gather(&asker, &mut apps).await?;
         let peers = find_peer_calls(&asker, &nodes, &apps).await?;
@@ -106,7 +105,11 @@ impl NodeSource {
             SiteTopic::Stores => {
                 Ok(serde_json::to_value(site_details::stores(&self.args, &site).await?)?)
             }
-            SiteTopic::Messages => outbox::of_site(&self.args, &site).await,
+            SiteTopic::Messages => {
+                let nodes: NodesReply = self.args.client()?.get("/v1/nodes").await?;
+                let may_ask = pollable(&Asker::new(&self.args, &nodes)?, &nodes);
+                outbox::of_site(&self.args, &site, &may_ask).await
+            }
             SiteTopic::Audit => {
                 let nodes: NodesReply = self.args.client()?.get("/v1/nodes").await?;
                 self.find_audit(Some(site_details::audit_marks(&nodes, &site))).await
@@ -140,7 +143,14 @@ async fn update_policy(client: &Client, app: &AppName) -> Option<UpdatePolicy> {
     Some(record.app()?.update.as_ref()?.policy.clone())
 }
 
-/// The nodes that can be polled all day, because the way to them crosses no metered line.
+/// The nodes that can be polled all day.
+fn pollable(asker: &Asker, nodes: &NodesReply) -> Vec<NodeId> {
+    let mut pollable = without_metered_line(&nodes.nodes);
+    pollable.retain(|node| asker.is_in_range(*node));
+    pollable
+}
+
+/// The nodes to which the way crosses no metered line.
 fn without_metered_line(nodes: &[NodeInfo]) -> Vec<NodeId> {
     let metered = nodes.iter().filter(|node| node.metered || node.metered_link);
     let metered: BTreeSet<_> = metered.map(|node| &node.cell).collect();

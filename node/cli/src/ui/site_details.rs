@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use serde::Serialize;
 use wattle_contracts::id::NodeId;
@@ -63,6 +63,8 @@ async fn describe(
 
     let own = provider.per.is_some().then_some(site);
     let Some(store) = listed.into_iter().find(|one| one.instance.site.as_ref() == own) else {
+        // A node before 0.4 leaves out the stores whose declaration names their home.
+        ensure!(own.is_some(), "the node does not list the store {id}; see: wattle store ls");
         return Ok(None);
     };
     let history = FoundFollowers::histories(asker, nodes, &store.instance).await?;

@@ -14,7 +14,8 @@ const COMMAND = /(?<=: |\(|\brun )(wattle (?:'[^']*'|\\'|[^;,()'])+?)(?=[;)]| \(
  */
 export function advice(summary, text) {
   return `To do: ${text}`.split(COMMAND).map((part, at) => {
-    if (at % 2 === 0) return part;
+    // A semicolon after a button would look like a part of the command.
+    if (at % 2 === 0) return part.replace(/^; /, " · ");
     const isForNode = !/^wattle (help|up) /.test(part);
     return h("span", { class: "command" }, copyable([part, ...(isForNode ? summary.flags.map(quoted) : [])].join(" ")));
   });

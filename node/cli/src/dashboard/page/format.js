@@ -20,6 +20,15 @@ export function count(count) {
 }
 
 /**
+ * A sum to which not all nodes may have contributed.
+ * @param {number | undefined} sum
+ * @param {boolean | undefined} isPartial
+ */
+export function atLeast(sum, isPartial) {
+  return sum !== undefined && isPartial ? `${count(sum)} or more` : count(sum);
+}
+
+/**
  * `1 node`, `2 nodes`.
  * @param {number} many
  * @param {string} what

@@ -40,7 +40,7 @@ const VIEWS = {
   nodes: { title: "Nodes", all: nodes, one: node },
   logs: { title: "Logs", all: logs, one: logs },
   messages: { title: "Messages", all: messages },
-  audit: { title: "Audit log", all: audit },
+  audit: { title: "Audit", all: audit },
   search: { title: "Search", all: search },
 };
 

@@ -203,6 +203,8 @@ export interface ComponentInfo {
   /** Missing where no node has reported them. */
   calls?: number;
   failed?: number;
+  /** Whether those sums lack a node that runs it. */
+  partial?: boolean;
   last?: Failure;
 }
 
@@ -241,6 +243,8 @@ export interface Store {
 export interface SiteMessages {
   nodes: Record<NodeId, { groups: Queue[] }>;
   unanswered: { node: NodeId; why: string }[];
+  /** The number of nodes at other sites that were not asked. */
+  spared: number;
 }
 
 export interface Queue {

@@ -2,7 +2,7 @@
 
 import { commands } from "../command.js";
 import { h } from "../dom.js";
-import { byName, count, folded, moment, name as nodeName, node, nodes, notes, pending, site, siteName } from "../format.js";
+import { atLeast, byName, folded, moment, name as nodeName, node, nodes, notes, pending, site, siteName } from "../format.js";
 import { badge, look } from "../health.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
@@ -94,8 +94,8 @@ function component(summary, name, part) {
     h("span", { title: `${part.digest}, signed by ${part.publisher}` }, name),
     part.silent ? badge({ state: silence(summary) }) : h("span", { class: running.length < wanted && "bad" }, `${running.length} of ${wanted}`),
     [...nodes(summary, running), ...(on ? [h("span", { class: "quiet" }, ` (${on})`)] : [])],
-    count(part.calls),
-    h("span", { class: (part.failed ?? 0) > 0 && "bad" }, count(part.failed)),
+    atLeast(part.calls, part.partial),
+    h("span", { class: (part.failed ?? 0) > 0 && "bad" }, atLeast(part.failed, part.partial)),
     [
       ...(failures.length > 0 ? failures : part.why ? [folded("Too few replicas", part.why)] : []),
       ...(last ? [h("p", {}, "last failed at ", moment(last.at), ` on ${nodeName(summary, last.node)}`), folded("Error", last.why)] : []),

@@ -1,7 +1,7 @@
 // All apps.
 
 import { h } from "../dom.js";
-import { count, nodes } from "../format.js";
+import { atLeast, nodes } from "../format.js";
 import { badge } from "../health.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
@@ -27,14 +27,15 @@ export function appsTable({ summary, place }, names) {
     const known = parts.filter((part) => part.calls !== undefined);
     const sum = (/** @type {"calls" | "failed"} */ what) =>
       known.length > 0 ? known.reduce((sum, part) => sum + (part[what] ?? 0), 0) : undefined;
+    const isPartial = parts.some((part) => part.partial);
     const failed = sum("failed");
     return [
       h("a", { href: to(["apps", name]) }, name),
       health ? badge(health, health.summary) : "–",
       h("span", { class: "whole" }, wanted === 0 && health?.state === "no-contact" ? "unknown" : `${running} of ${wanted}`),
       nodes(summary, [...new Set(parts.flatMap((part) => part.running))].sort()),
-      count(sum("calls")),
-      h("span", { class: (failed ?? 0) > 0 && "bad" }, count(failed)),
+      atLeast(sum("calls"), isPartial),
+      h("span", { class: (failed ?? 0) > 0 && "bad" }, atLeast(failed, isPartial)),
     ];
   });
 }

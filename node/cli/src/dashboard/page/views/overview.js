@@ -54,7 +54,7 @@ function facts(summary) {
     counted(nodes.length, "node") + (cells > 1 ? ` at ${count(cells)} sites` : ""),
     counted(Object.keys(summary.apps).length, "app"),
     counted(components, "component"),
-    rate >= 1 && `${count(Math.round(rate))} calls per second between nodes`,
+    rate >= 1 && `${counted(Math.round(rate), "call")} per second between nodes`,
   ].filter(Boolean).join(" · ");
 }
 

@@ -12,6 +12,9 @@ import { to } from "../routes.js";
 /** The number of problems of one kind from which on they are a group. */
 const SMALLEST_GROUP = 4;
 
+/** The time within which problems begin together, in milliseconds. */
+const TOGETHER = 120_000;
+
 /** The number of sites that a group names. */
 const MOST_NAMED = 5;
 
@@ -81,6 +84,7 @@ function group(summary, key, first, others) {
   const all = [first, ...others];
   const starts = all.flatMap((problem) => problem.start ?? []);
   const [earliest, latest] = [minute(Math.min(...starts)), minute(Math.max(...starts))];
+  const isTogether = starts.length === all.length && Math.max(...starts) - Math.min(...starts) <= TOGETHER;
   const sites = [...new Set(all.flatMap((problem) => problem.site ?? []))];
   sites.sort((a, b) => byName(siteName(summary, a), siteName(summary, b)));
   const search = to(["search"], { q: first.app ? `${first.kind}/${first.app}/` : `${first.kind}/` });
@@ -91,6 +95,7 @@ function group(summary, key, first, others) {
       first.last_news && "the last news from there",
       h("code", {}, first.kind),
     ], " · ")),
+    h("p", {}, isTogether && "They began together, so look for a shared cause first."),
     h("p", {}, advice(summary, first.advice)),
     h("p", { class: "links" },
       sites.slice(0, MOST_NAMED).map((key) => site(summary, key)),

@@ -62,7 +62,7 @@ export function rollout(summary, title, { state, unit, done, total, pilots, wind
   const lines = [
     ...others.map(([state, keys]) => [stateOf(state), [`${counted(keys.length, unit)}: `, ...few(keys.sort(byName), link)]]),
     pilots && [pilots.length === 1 ? "Pilot" : "Pilots", few(pilots, (key) => site(summary, key))],
-    window && ["Window", [h("code", {}, window), Number.isFinite(opens) && `; it next opens ${minute(opens)}`]],
+    window && ["Window", [h("code", {}, window), Number.isFinite(opens) && `; it next opens ${minute(opens)}, your time`]],
   ];
   return h("div", { class: "rollout" },
     h("h3", {}, h("span", {}, title), stateOf(state), h("span", { class: "quiet" }, `${count(done)} of ${counted(total, unit)} done`)),

@@ -2,7 +2,7 @@
 
 import { commands } from "../command.js";
 import { h } from "../dom.js";
-import { age, byName, count, joined, minute, name as nodeName, node, notes, pending, unknown } from "../format.js";
+import { age, byName, count, counted, joined, minute, name as nodeName, node, notes, pending, unknown } from "../format.js";
 import { badge } from "../health.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
@@ -137,7 +137,7 @@ function storesAt(context, answer) {
  */
 function queues({ summary, place }, answer) {
   if (!answer.value) return [pending(answer)];
-  const { nodes, unanswered } = /** @type {import("../types.js").SiteMessages} */ (answer.value);
+  const { nodes, unanswered, spared } = /** @type {import("../types.js").SiteMessages} */ (answer.value);
   const all = Object.entries(nodes).flatMap(([id, { groups }]) => groups.map((group) => ({ ...group, id })));
   const busy = all.filter((group) => group.waiting + group.parked > 0);
   const heads = ["Group", "Held by", "Waiting", "Oldest", "Parked", "Note"];
@@ -152,6 +152,7 @@ function queues({ summary, place }, answer) {
           h("span", { class: parked > 0 && "bad" }, count(parked)),
           problem && notes([{ text: "the last delivery has failed", error: problem }]),
         ])
-      : h("p", {}, unanswered.length > 0 ? "No message waits on any other machine." : "No message waits there, or for it."),
+      : h("p", {}, unanswered.length + spared > 0 ? "No message waits on the machines that have answered." : "No message waits there, or for it."),
+    spared > 0 && h("p", {}, unknown(`the messages for it on ${counted(spared, "machine")} at other sites, which this page does not ask`)),
   ];
 }

@@ -23,7 +23,7 @@ export function stores({ summary, place, isStale }, all, hasHistories) {
     quorum(store, isStale),
     store.replication ? replicas(summary, store.replication) : nodes(summary, store.homes),
     ...(hasHistories ? [restorable(summary, store)] : []),
-    store.problem && folded("Problem", store.problem.replaceAll("`", "")),
+    store.problem && folded("Details", store.problem.replaceAll("`", "")),
   ]);
 }
 
