@@ -184,8 +184,10 @@ impl Component {
         let code = engine.compile(digest, bytes, adapters, urgency).map_err(|error| {
             refused(InterfaceNames::of(bytes)).unwrap_or(LoadError::Invalid(error))
         })?;
-        // Only an engine with a pool checks this itself, and the baseline engine has none.
-        if let Some(needed) = code.component.resources_required() {
+        // The pool checks this when it loads optimized code, and the baseline engine has none.
+        if code.engine.is_baseline()
+            && let Some(needed) = code.component.resources_required()
+        {
             let (memories, tables) = (needed.num_memories, needed.num_tables);
             if memories > MEMORIES_PER_COMPONENT || tables > TABLES_PER_COMPONENT {
                 return Err(LoadError::TooManyParts { memories, tables });
