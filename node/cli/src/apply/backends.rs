@@ -1,13 +1,14 @@
 //! Waiting for the backends of an app whose components run.
 //!
-//! A program or a model is part of the app, so the command fails if it can't start. A server is not, and its password may
-//! be put afterwards: while it fails, the app is only declared. The same holds for the device of a program that runs.
+//! A program is part of the app, so the command fails if it can't start. A server is not, and its password may be put
+//! afterwards: while it fails, the app is only declared. The same holds for the device of a program that runs, and for a
+//! model, which a node reports as failing for as long as it is fetching it.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::manifest::{Manifest, ManifestProvider};
+use wattle_contracts::manifest::{Manifest, ManifestProvider, Process};
 use wattle_contracts::record::ProviderKind;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::routing::carries;
@@ -26,7 +27,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(5);
 /// Time until a node has reported a program that does not respond.
 const HANG_TIME: Duration = Duration::from_secs(15);
 
-/// Time from which the failure of a program or model counts. A node checks it again in that time, so the failure is not
+/// Time from which the failure of a program counts. A node checks it again in that time, so the failure is not
 /// that of the previous version or secret.
 const FAILURE_TIME: Duration = Duration::from_secs(7);
 
@@ -85,8 +86,7 @@ impl BackendWatch<'_> {
                 let on = selector(&provider.on);
                 unplaced.push(format!("provider `{name}` waits for a node with the labels {on}"));
             }
-            let is_program =
-                matches!(&provider.kind, ProviderKind::Backend(backend) if backend.runs_on_node());
+            let is_program = matches!(&provider.kind, ProviderKind::Backend(backend) if backend.name == Process::BACKEND);
             let one = Awaited {
                 id: ComponentId::new(self.manifest.app.clone(), name.clone()),
                 is_broker: provider.kind.is_broker(),
