@@ -188,7 +188,8 @@ impl Component {
         if code.engine.is_baseline()
             && let Some(needed) = code.component.resources_required()
         {
-            let (memories, tables) = (needed.num_memories, needed.num_tables);
+            let memories = needed.num_memories;
+            let tables = needed.num_tables;
             if memories > MEMORIES_PER_COMPONENT || tables > TABLES_PER_COMPONENT {
                 return Err(LoadError::TooManyParts { memories, tables });
             }

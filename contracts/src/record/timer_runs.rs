@@ -99,7 +99,8 @@ mod tests {
         let at = UnixMillis(millis);
         let failure = failure.map(TimerRun::short_failure);
         let (count, ended) = (u32::MAX, Some(at));
-        let (interrupted, failed) = (false, TimerRun::MAX_FAILED);
+        let interrupted = false;
+        let failed = TimerRun::MAX_FAILED;
         TimerRun { planned: at, first: at, count, began: at, ended, interrupted, failure, failed }
     }
 

@@ -103,7 +103,8 @@ impl HealthFinding {
 
     /// A finding about which nothing needs to be done.
     pub fn remark(text: impl Into<String>) -> Self {
-        let (level, cause) = (FindingLevel::Info, Cause::default());
+        let level = FindingLevel::Info;
+        let cause = Cause::default();
         Self { level, text: text.into(), error: None, kind: None, cause }
     }
 

@@ -59,7 +59,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// What to do, with the command.
+    /// The advice, with its command.
     pub fn advice(&self) -> String {
         self.kind.advice(&self.subject)
     }

@@ -48,7 +48,7 @@ impl FromStr for WebhookUrl {
         parts.authority = Some(address.parse().map_err(|_| InvalidWebhookUrl)?);
         let uri = Uri::from_parts(parts).map_err(|_| InvalidWebhookUrl)?;
 
-        // A port that is no number would be taken for the default one.
+        // An invalid port would be taken for the default one.
         let host = uri.host().filter(|host| !host.is_empty()).ok_or(InvalidWebhookUrl)?;
         if host != address && uri.port_u16().is_none() {
             return Err(InvalidWebhookUrl);

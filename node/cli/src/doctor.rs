@@ -116,7 +116,7 @@ impl Finding {
     }
 }
 
-/// What to do about a problem of this `kind` that a check has found by itself.
+/// The advice for a problem of this `kind` that a check has found by itself.
 fn advice(kind: ProblemKind) -> String {
     kind.advice(&Subject::default())
 }

@@ -95,7 +95,8 @@ impl Alerts {
 
     /// The destinations and silences, for the API.
     pub(crate) fn describe(&self, mesh: &Mesh) -> AlertsReply {
-        let (view, rights) = (mesh.view(), mesh.rights());
+        let view = mesh.view();
+        let rights = mesh.rights();
         let site = self.state.cell();
         let neighbours = || view.nodes.values().filter(|node| node.cell == site);
 
@@ -112,7 +113,8 @@ impl Alerts {
                 excluded,
             }
         };
-        let (declared, channels) = (self.declared(), self.channels());
+        let declared = self.declared();
+        let channels = self.channels();
         let desired = self.state.desired();
         let info = |(name, destination): (&LocalName, &AlertDestination)| DestinationInfo {
             name: name.clone(),

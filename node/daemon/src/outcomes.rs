@@ -71,7 +71,8 @@ impl OutcomeSampler {
 
     /// Returns the apps that have had calls, or whose replicas may have changed.
     fn sample(&self, samples: &mut Samples) -> BTreeSet<AppName> {
-        let (desired, changes) = (self.state.published(), self.running.changes());
+        let desired = self.state.published();
+        let changes = self.running.changes();
         let mut called = BTreeSet::new();
         if !std::ptr::eq(samples.named.0.as_ptr(), Arc::as_ptr(&desired))
             || samples.named.1 != changes

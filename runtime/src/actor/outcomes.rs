@@ -94,7 +94,8 @@ impl OutcomeCounters {
     pub(super) fn of_request<B>(&self, request: &Request<B>) -> Option<Arc<Counter>> {
         let named = || request.headers().get(HOST)?.to_str().ok().map(without_port);
         let host = request.uri().authority().map(Authority::host).or_else(named);
-        let (path, is_write) = (request.uri().path(), !request.method().is_safe());
+        let path = request.uri().path();
+        let is_write = !request.method().is_safe();
         self.of(Work::Request { host: host.unwrap_or_default(), path, is_write })
     }
 

@@ -103,7 +103,8 @@ fn sites_behind_nats_soon_stop_dialling_each_other_but_return_after_an_outage() 
 /// The longest time until all three nodes of an office have missed both tills of an idle shop that vanishes, over the
 /// phases of its keep-alives.
 fn time_to_notice_a_fire(is_metered: bool, transport: Transport) -> Duration {
-    let (office, shop) = (0..3, 3..5);
+    let office = 0..3;
+    let shop = 3..5;
     let plan = |number: usize| {
         let cell = if shop.contains(&number) { "north" } else { "hq" };
         let mut labels = [("cell".into(), cell.into())].into();
@@ -119,7 +120,8 @@ fn time_to_notice_a_fire(is_metered: bool, transport: Transport) -> Duration {
         let links = Quality { latency: 40 * MILLI, ..Quality::default() };
         let settings = Settings { tcp: true, ..Settings::default() };
         let mut mesh = SimulatedMesh::new(phase.into(), &plans, links, settings);
-        let (inside, outside) = (NodeSet::of(shop.clone()), NodeSet::of(office.clone()));
+        let inside = NodeSet::of(shop.clone());
+        let outside = NodeSet::of(office.clone());
         if transport == Transport::Tcp {
             mesh.block_udp(inside.clone(), outside.clone());
             mesh.block_udp(outside.clone(), inside.clone());

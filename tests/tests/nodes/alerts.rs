@@ -69,7 +69,8 @@ async fn alertmanager_gets_one_start_and_one_end_although_it_was_down_and_the_se
     if !servers::is_installed(test, "prometheus-alertmanager") {
         return;
     }
-    let (mesh, receiver) = (TestMesh::new().await, Receiver::start().await);
+    let mesh = TestMesh::new().await;
+    let receiver = Receiver::start().await;
     let mut server = alertmanager(&mesh, &receiver).await;
     let mut office = at_site(&mesh, "office", "hq").start().await;
     let mut till = at_site(&mesh, "till", "north").start().await;
@@ -108,7 +109,8 @@ async fn alertmanager_gets_one_start_and_one_end_although_it_was_down_and_the_se
 
 #[tokio::test]
 async fn another_node_takes_over_and_a_chat_hears_of_each_incident_once() {
-    let (mesh, receiver) = (TestMesh::new().await, Receiver::start().await);
+    let mesh = TestMesh::new().await;
+    let receiver = Receiver::start().await;
     let mut offices = Up::start_all([at_site(&mesh, "a", "hq"), at_site(&mesh, "b", "hq")]).await;
     let mut till = at_site(&mesh, "till", "north").start().await;
     meet(&[&offices[0], &offices[1], &till], PATIENCE).await;
@@ -153,7 +155,8 @@ async fn another_node_takes_over_and_a_chat_hears_of_each_incident_once() {
 
 #[tokio::test]
 async fn a_url_is_never_shown_and_a_later_machine_gets_it_from_a_neighbour() {
-    let (mesh, receiver) = (TestMesh::new().await, Receiver::start().await);
+    let mesh = TestMesh::new().await;
+    let receiver = Receiver::start().await;
     let first = mesh.node("first").start().await;
     let url = receiver.url().replace("://", "://ann:p%40ss@");
     let add = async |url: &str| first.verb(["alert", "add", url, "--format", "discord"]).await;

@@ -217,7 +217,8 @@ async fn a_site_has_a_page_and_only_that_page_asks_over_its_metered_line() {
         .ok();
     office.run(&manifest, "shop/counter", &till).await;
 
-    let (mut ui, mut browser) = (Ui::start(&office), Browser::start().await);
+    let mut ui = Ui::start(&office);
+    let mut browser = Browser::start().await;
     browser.look(390, "light").await;
     browser.open(&ui.link().await).await;
     browser.shows(&texts("h1.good"), json!(["The app shop serves."])).await;

@@ -151,7 +151,8 @@ impl Formatter<'_> {
             if incidents.len() > MAX_DESCRIBED {
                 let texts: Vec<&str> =
                     incidents.iter().map(|it| it.problem.text.as_str()).collect();
-                let (count, kind) = (texts.len(), kind.name());
+                let count = texts.len();
+                let kind = kind.name();
                 lines.push(format!("{heading}: {count} times {kind}: {}", list(&texts)));
                 if incidents.iter().any(|incident| incident.end.is_none()) {
                     lines.push("  to list them: wattle status --check".into());

@@ -48,7 +48,7 @@ pub struct Notification {
     pub changes: Vec<Change>,
 }
 
-/// What one webhook has been told, and what waits for it.
+/// The delivered incidents and the queued notifications of one webhook.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Notifier {
     delivered: BTreeMap<ProblemId, Incident>,

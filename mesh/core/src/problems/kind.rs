@@ -103,7 +103,7 @@ pub struct Subject {
 }
 
 impl ProblemKind {
-    /// What to do about a problem of this kind at `subject`, with the command.
+    /// The advice for a problem of this kind at `subject`, with its command.
     pub fn advice(self, subject: &Subject) -> String {
         let app = subject.app.as_ref().map_or("APP", AppName::as_str);
         let node = subject.node.map_or_else(|| "NODE".into(), |node| node.to_string());

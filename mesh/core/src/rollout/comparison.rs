@@ -96,7 +96,8 @@ impl Comparison {
         let app = &update.previous.name;
         let known: BTreeMap<_, _> = outcomes.of(app).collect();
         let compared = |(_, handler): (_, Handler)| {
-            let (key, known) = (handler.key(), known.get(&handler.key()));
+            let key = handler.key();
+            let known = known.get(&handler.key());
             let has_failed = known.is_some_and(|it| it.has_just_failed());
             let compared = Compared {
                 handler,

@@ -151,7 +151,9 @@ impl Rollouts {
                     return self.wake(at);
                 }
 
-                let (failures, calls, node) = (calls.failures, calls.calls(), self.me.short());
+                let failures = calls.failures;
+                let calls = calls.calls();
+                let node = self.me.short();
                 let advice = if declared.update.policy.is_manual { "" } else { PROVISIONAL };
                 let why = format!("{failures} of {calls} {handler} have failed on {node}{advice}");
                 let doubt = Some(Doubt { handler: handler.key(), returns: all.returns });

@@ -26,7 +26,8 @@ fn fails(handler: &Handler, samples: &[(u64, Tally)], now: u64) -> bool {
 #[test]
 fn a_handler_fails_after_three_failures_and_five_seconds_until_it_succeeds() {
     let timer = Handler::Timer("poll".parse().unwrap());
-    let (good, bad) = (Tally::of(true), Tally::of(false));
+    let good = Tally::of(true);
+    let bad = Tally::of(false);
     let thrice = [(0, bad), (1, bad), (2, bad)];
     assert!(!fails(&timer, &thrice[..2], 1_000));
     assert!(!fails(&timer, &thrice, 4));
@@ -39,7 +40,8 @@ fn a_handler_fails_after_three_failures_and_five_seconds_until_it_succeeds() {
 #[test]
 fn the_attempts_at_one_bad_message_do_not_fail_its_subscription() {
     let group = Handler::Subscription("sales".parse().unwrap());
-    let (bad, again) = (Tally::of(false), Tally { repeats: 1, ..Tally::of(false) });
+    let bad = Tally::of(false);
+    let again = Tally { repeats: 1, ..Tally::of(false) };
     assert!(!fails(&group, &[(0, bad), (1, again), (3, again), (7, again), (15, again)], 20));
     assert!(fails(&group, &[(0, bad), (1, again), (3, bad), (7, bad)], 20));
 }
@@ -49,8 +51,11 @@ proptest! {
     fn an_erratic_handler_is_reported_anew_at_most_every_five_seconds_and_each_change_has_a_deadline(
         samples in prop::collection::vec((0..3u64, 0..4u64), 1..200),
     ) {
-        let (mut outcomes, handler) = (Outcomes::default(), Handler::Calls("web".parse().unwrap()));
-        let (mut was_failing, mut began, mut deadline) = (false, None, Time::NEVER);
+        let mut outcomes = Outcomes::default();
+        let handler = Handler::Calls("web".parse().unwrap());
+        let mut was_failing = false;
+        let mut began = None;
+        let mut deadline = Time::NEVER;
         for (second, (successes, failures)) in (0..).zip(samples) {
             let sample = Tally { successes, failures, repeats: 0 };
             outcomes.add(at(second), &app(), &handler, sample);

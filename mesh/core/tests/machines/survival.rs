@@ -278,7 +278,8 @@ fn components_of_another_app_that_replace_each_other_are_needed_only_together() 
     }
     let apps = [front, prices];
     let contract: ContractId = "example:shop/prices".parse().unwrap();
-    let (web, targets) = (id("front/web"), [id("prices/office"), id("prices/till")]);
+    let web = id("front/web");
+    let targets = [id("prices/office"), id("prices/till")];
 
     let needed = |count: usize| {
         world.seen_from("hq", |all| {
@@ -296,7 +297,8 @@ fn components_of_another_app_that_replace_each_other_are_needed_only_together() 
 proptest! {
     #[test]
     fn the_office_names_each_machine_without_which_a_site_would_fail(world in world()) {
-        let (failing, named) = (world.failing_cells(), world.indispensable());
+        let failing = world.failing_cells();
+        let named = world.indispensable();
         for (at, machine) in world.machines.iter().enumerate().filter(|(_, one)| one.is_up) {
             let mut without = world.clone();
             without.machines[at].is_up = false;

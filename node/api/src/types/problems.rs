@@ -40,7 +40,7 @@ pub struct ProblemInfo {
     pub affects: BTreeSet<AppName>,
     /// One sentence, without the errors of apps.
     pub text: String,
-    /// What to do, with the command.
+    /// The advice, with its command.
     pub advice: String,
     /// Its start, as far as the responding node knows.
     pub start: Option<u64>,

@@ -74,7 +74,8 @@ impl BackendWatch<'_> {
     async fn awaited(&self, state: State, known: &[String]) -> Result<(Vec<Awaited>, Vec<String>)> {
         let mut backends =
             self.manifest.providers.iter().filter(|(_, one)| is_outside(one)).peekable();
-        let (mut awaited, mut unplaced) = (Vec::new(), Vec::new());
+        let mut awaited = Vec::new();
+        let mut unplaced = Vec::new();
         if backends.peek().is_none() {
             return Ok((awaited, unplaced));
         }
@@ -124,12 +125,14 @@ impl BackendWatch<'_> {
             let reply: AppsReply = self.client.get("/v1/apps").await?;
             let is_over = self.patience.is_some_and(|patience| self.declared.elapsed() >= patience);
 
-            let (mut notes, mut is_settled) = (Vec::new(), true);
+            let mut notes = Vec::new();
+            let mut is_settled = true;
             for info in reply.apps.iter().flat_map(|app| &app.providers) {
                 let Some(one) = awaited.iter_mut().find(|one| one.id == info.id) else { continue };
                 let name = &info.id.name;
                 if let Some((node, why)) = info.failing.first_key_value() {
-                    let (node, why) = (reply.names.short(*node), shown(why));
+                    let node = reply.names.short(*node);
+                    let why = shown(why);
                     let is_fatal = one.must_start && !Reason::ProgramUnhealthy.matches(&why);
                     let since = *one.failing_since.get_or_insert_with(Instant::now);
                     if is_fatal && (is_over || since.elapsed() >= FAILURE_TIME) {

@@ -51,7 +51,8 @@ pub(crate) enum MomentError {
 impl Moment {
     /// Parses a date, with or without a time, or a duration from now.
     pub(crate) fn in_future(text: &str) -> Result<Self, MomentError> {
-        let (text, now) = (text.trim(), timestamp::now());
+        let text = text.trim();
+        let now = timestamp::now();
         let date = if text.contains(':') { text.into() } else { format!("{text} 00:00") };
         let millis = match (quantity::duration(text), Self::of_date(&date, local_zone)) {
             (Ok(duration), _) => now.plus(duration).0,

@@ -57,7 +57,8 @@ async fn describe(
     provider: &ProviderInfo,
     site: &StoreSite,
 ) -> Result<Option<SiteStore>> {
-    let (id, label) = (provider.id.to_string(), site.to_string());
+    let id = provider.id.to_string();
+    let label = site.to_string();
     let query = query_string(&[("store", id.as_str()), ("site", label.as_str()), ("all", "true")]);
     let listed: Vec<DeclaredStore> = asker.client().get(&format!("/v1/stores?{query}")).await?;
 

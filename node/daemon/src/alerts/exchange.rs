@@ -111,7 +111,8 @@ impl Alerts {
     fn hand_over(&self, channel: &Channel, to: NodeId) -> Result<SealedKey, CallError> {
         let about = AlertDestination::sealed_as(&channel.name).map_err(internal)?;
         let mut sealed = self.keys.seal_on(&about, &channel.sealed_url(), to).map_err(internal)?;
-        let (component, name) = (about.component, channel.name.to_string());
+        let component = about.component;
+        let name = channel.name.to_string();
         self.audit.note(AuditEvent::SecretHandedOver { component, name, to });
         sealed.keys.pop().ok_or_else(|| internal("no key was sealed"))
     }

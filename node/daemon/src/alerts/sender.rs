@@ -57,7 +57,8 @@ pub(crate) async fn run(
     let mut tasks = JoinSet::new();
     let mut running: Vec<Arc<Channel>> = Vec::new();
 
-    let (sweeper, stop_sweep) = (Arc::clone(&alerts), stop.clone());
+    let sweeper = Arc::clone(&alerts);
+    let stop_sweep = stop.clone();
     tasks.spawn(async move {
         if stop_sweep.run_until_cancelled(sleep(NEIGHBOUR_PATIENCE)).await.is_some() {
             _ = tokio::task::spawn_blocking(move || sweeper.delete_orphans()).await;
@@ -239,7 +240,8 @@ impl Sender {
             if survey.get(&own).is_some() { Arc::new(survey.without(&own)) } else { survey };
 
         let declared = self.alerts.declared();
-        let (me, moment) = (self.mesh.node_id(), self.moment());
+        let me = self.mesh.node_id();
+        let moment = self.moment();
         self.channel.lock().ledger.observe(me, moment, &survey, &declared.silences);
     }
 
@@ -316,7 +318,9 @@ impl Sender {
         let Some((body, is_notification)) = request else { return };
 
         let outcome = self.post(&body).await;
-        let (me, moment, name) = (self.mesh.node_id(), self.moment(), &self.channel.name);
+        let me = self.mesh.node_id();
+        let moment = self.moment();
+        let name = &self.channel.name;
         let mut copy = self.channel.lock();
         let was_failing = copy.ledger.failure().is_some();
         match outcome {

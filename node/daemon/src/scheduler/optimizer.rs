@@ -62,7 +62,8 @@ impl Optimizer {
         config: ComponentConfig,
         actor: Weak<Actor>,
     ) -> Result<()> {
-        let (optimizer, compiled) = (Arc::clone(self), id.clone());
+        let optimizer = Arc::clone(self);
+        let compiled = id.clone();
         let bound = spawn_blocking(move || optimizer.bind_optimized(&compiled, &spec, &actor));
         let Some((old, new)) = bound.await?? else { return Ok(()) };
 

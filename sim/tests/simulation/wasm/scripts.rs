@@ -250,14 +250,16 @@ refuse = "a/devices"
 
 #[test]
 fn a_scripted_broker_sends_messages_and_accounts_for_those_that_it_gets() {
-    let (app, more) = ([SOCKETS, BROKER].concat(), [DEVICES, TRAFFIC].concat());
+    let app = [SOCKETS, BROKER].concat();
+    let more = [DEVICES, TRAFFIC].concat();
     let outcome = played(&scenario(&["announcer", "dialer"], &app, &more));
     assert!(outcome.has_passed(), "{:#?}", outcome.verdict);
     let work = |name: &str| outcome.verdict.work.iter().find(|it| it.name == name).unwrap();
     let got = &outcome.outside["a/devices"];
 
     // Durable messages wait for the broker, while live ones fail.
-    let (kept, live) = (work("call a/announcer keep"), work("call a/announcer announce"));
+    let kept = work("call a/announcer keep");
+    let live = work("call a/announcer announce");
     assert_eq!((got["valves.a"].answered, got["valves.a"].last.as_str()), (kept.tried, "\"open\""));
     assert_eq!(got["reports.day"].answered, work("publish reports.day").tried);
     assert!(got["lamps.a"].answered == live.succeeded && live.succeeded < live.tried, "{live:?}");

@@ -30,7 +30,8 @@ impl Office {
         let me = node(1000 + self.sender);
         for _ in 0..seconds {
             self.second += 1;
-            let (moment, before) = (at(self.second), self.ledger.revision().clone());
+            let moment = at(self.second);
+            let before = self.ledger.revision().clone();
             self.ledger.observe(me, moment, &survey, &self.silences);
             if let Some(next) = self.ledger.notifier().next().cloned()
                 && self.ledger.may_send(moment.0)
@@ -55,7 +56,7 @@ impl Office {
         self.sender = sender;
     }
 
-    /// What the webhook was told of each problem: `s` for a start, `w` for a worsening, and `e` for an end.
+    /// The delivered changes of each problem: `s` for a start, `w` for a worsening, and `e` for an end.
     fn told(&self) -> BTreeMap<String, String> {
         let mut told = BTreeMap::<String, String>::new();
         for change in self.received.iter().flat_map(|one| &one.changes) {

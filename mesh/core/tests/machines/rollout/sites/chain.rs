@@ -226,7 +226,8 @@ impl Chain {
 
     /// Adds calls that a node has just ended.
     pub(super) fn count(&mut self, number: usize, handler: &Handler, calls: Tally) {
-        let (node, app) = (&mut self.nodes[number], "chain".parse().unwrap());
+        let node = &mut self.nodes[number];
+        let app = "chain".parse().unwrap();
         let local = Time::since_start(Duration::from_millis(self.now - node.started));
         node.outcomes.add(local, &app, handler, calls);
         if node.rollouts.as_ref().is_some_and(|rollouts| rollouts.needs_outcomes(&app)) {
