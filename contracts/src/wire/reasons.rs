@@ -76,6 +76,10 @@ pub enum Reason<'a> {
     BackendFailed(&'a LocalName),
     /// A provider's program has started, and answers its health check with an error. An outage's start precedes it.
     ProgramUnhealthy,
+    /// A provider does not work yet, because its model has not arrived. An outage's start may precede it.
+    FetchingModel,
+    /// The same, because its model is being loaded.
+    LoadingModel,
     /// A manifest is refused because of the entry at this position.
     InManifest {
         /// The name of the manifest's file.
@@ -133,6 +137,8 @@ impl fmt::Display for Reason<'_> {
             Self::LacksValue => f.write_str("its site has no valid value for "),
             Self::BackendFailed(provider) => write!(f, "provider `{provider}`: "),
             Self::ProgramUnhealthy => f.write_str("the program runs, and reports: "),
+            Self::FetchingModel => f.write_str("this node is still fetching the model of "),
+            Self::LoadingModel => f.write_str("its model is still being loaded"),
             Self::InManifest { file, line, column } => write!(f, "{file}:{line}:{column}: "),
             Self::NoSuchPath => f.write_str("the API has no such path"),
             Self::UnreadableRequest => f.write_str("Failed to deserialize"),
@@ -158,7 +164,11 @@ impl Reason<'_> {
             | Self::NotLeading
             | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
-            Self::Migrated | Self::NotSubscribed | Self::ProgramUnhealthy => text.contains(&fixed),
+            Self::Migrated
+            | Self::NotSubscribed
+            | Self::ProgramUnhealthy
+            | Self::FetchingModel
+            | Self::LoadingModel => text.contains(&fixed),
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),
             Self::DiskFull => {
                 text.starts_with(&fixed) || NO_SPACE.iter().any(|end| text.ends_with(end))
@@ -190,6 +200,11 @@ impl Reason<'_> {
     pub fn detail_in(self, text: &str) -> Option<&str> {
         text.strip_prefix(&self.to_string())
     }
+}
+
+/// Whether the failure `text` of a provider ends once its model is fetched and loaded.
+pub fn awaits_model(text: &str) -> bool {
+    Reason::FetchingModel.matches(text) || Reason::LoadingModel.matches(text)
 }
 
 /// The codes of `wasi:http` that have no detail, and their texts.
@@ -261,6 +276,7 @@ mod tests {
             (Reason::BackendFailed(&target.name), "x", "provider `web`: x"),
             (Reason::InManifest { file: "app.toml", line: 3, column: 8 }, "x", "app.toml:3:8: x"),
             (Reason::ProgramUnhealthy, "x", "the program runs, and reports: x"),
+            (Reason::FetchingModel, "x", "this node is still fetching the model of x"),
             (Reason::NoSuchPath, "", "the API has no such path"),
             (Reason::UnreadableRequest, "", "Failed to deserialize"),
         ] {

@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 pub(crate) mod fixture;
+mod locations;
 mod quorum;
 mod store_status;
 
@@ -16,6 +17,7 @@ use wattle_contracts::id::{
 use wattle_contracts::record::{App, ComponentSpec, ProviderSpec, Replication};
 use wattle_contracts::trust::UnixMillis;
 
+pub use self::locations::{HOME_IS_GONE, REPLICAS_ARE_UNKNOWN, by_store, locate_stores};
 pub use self::quorum::Quorum;
 pub use self::store_status::{ReplicaTrouble, StoreStatus, VoterCondition};
 use crate::membership::NodeStatus;

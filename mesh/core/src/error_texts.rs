@@ -3,7 +3,7 @@
 //! Every site stores the reports and the summary of a hub, and an error at the office may quote any shop's data.
 
 use wattle_contracts::id::AppName;
-use wattle_contracts::wire::reasons::Reason;
+use wattle_contracts::wire::reasons::{Reason, awaits_model};
 
 use crate::deployment::ReplicaTrouble;
 use crate::rights::Rights;
@@ -30,6 +30,7 @@ pub fn without_details(why: &str) -> String {
         // These have only names and numbers.
         ReplicaTrouble::NoQuorum => why.into(),
         ReplicaTrouble::Unusable if Reason::LacksValue.matches(why) => why.into(),
+        ReplicaTrouble::Unusable if awaits_model(why) => Reason::LoadingModel.to_string(),
         ReplicaTrouble::Unusable => AT_OWN_SITE.into(),
         ReplicaTrouble::Degraded => Reason::Degraded.with(AT_OWN_SITE),
         ReplicaTrouble::LogFailed => Reason::Degraded.with(Reason::LogFailed.with(AT_OWN_SITE)),

@@ -169,6 +169,11 @@ impl SiteHealth<'_> {
     pub fn needs_attention(&self) -> bool {
         !self.state.is_fine() || has_warning(&self.findings)
     }
+
+    /// Whether its machines were all revoked.
+    pub fn is_vacant(&self) -> bool {
+        self.findings.iter().any(|finding| finding.kind == Some(ProblemKind::SiteSilent))
+    }
 }
 
 /// The health of an app.

@@ -29,6 +29,10 @@ pub use self::tracker::{Incident, Tracker};
 /// The time for which a node or a site that has announced its stop may stay away.
 const PLANNED_STOP: Duration = Duration::from_secs(120);
 
+/// The advice for a site whose machines were all revoked.
+pub(crate) const VACANCY_ADVICE: &str =
+    "replace them (see: wattle help lost-site), or close the site";
+
 /// Maximum length of an id, in bytes. It is the name of a silence's record.
 const MAX_ID_BYTES: usize = 200;
 
@@ -56,12 +60,19 @@ pub struct Problem {
     pub since: Option<UnixMillis>,
     /// Whether it is the absence of nodes that have announced their stop.
     pub is_planned: bool,
+    /// Whether it is the silence of a site on a metered line.
+    #[serde(default)]
+    pub is_metered: bool,
+    /// Whether it is the silence of a site whose machines were all revoked. It keeps the id, so that a fire is one
+    /// incident until the site is rebuilt or closed.
+    #[serde(default)]
+    pub is_vacancy: bool,
 }
 
 impl Problem {
     /// The advice, with its command.
     pub fn advice(&self) -> String {
-        self.kind.advice(&self.subject)
+        if self.is_vacancy { VACANCY_ADVICE.into() } else { self.kind.advice(&self.subject) }
     }
 
     /// The time for which it must last before it has started.

@@ -6,7 +6,7 @@ use wattle_mesh_core::problems::{
 };
 
 use crate::reach::Reached;
-use crate::{MemberStatus, NodeInfo, NodesReply, ProblemInfo};
+use crate::{MemberStatus, NodeInfo, NodesReply, ProblemInfo, UpgradeReply};
 
 impl NodesReply {
     /// The facts about its nodes.
@@ -33,8 +33,12 @@ impl NodesReply {
     }
 
     /// The problems of its machines and sites, without those of apps.
-    pub fn problems_of_machines(&self) -> Vec<ProblemInfo> {
-        Survey::of_nodes(&self.facts()).problems().into_iter().map(ProblemInfo::from).collect()
+    pub fn problems_of_machines(&self, upgrade: Option<&UpgradeReply>) -> Vec<ProblemInfo> {
+        let mut facts = self.facts();
+        if let Some(upgrade) = upgrade {
+            upgrade.add_to(&mut facts);
+        }
+        Survey::of_nodes(&facts).problems().into_iter().map(ProblemInfo::from).collect()
     }
 
     fn facts_of(
@@ -64,6 +68,7 @@ impl NodesReply {
                 _ if reached.contains(node.id) => Standing::Vouched,
                 _ => Standing::Down,
             },
+            is_metered: node.metered || node.metered_link,
             last_contact: node.last_contact.map(UnixMillis),
             conditions,
             certificate: match &node.certificate {
@@ -77,6 +82,18 @@ impl NodesReply {
             is_refused: node.is_self
                 && (self.revoked || self.refused_by.iter().any(|refusal| !refusal.other_mesh)),
             ..NodeFacts::new(node.id, name, node.cell.clone())
+        }
+    }
+}
+
+impl UpgradeReply {
+    /// Adds the state of each node that the declared upgrade is for.
+    pub fn add_to(&self, facts: &mut MeshFacts) {
+        let Some(declared) = &self.upgrade else { return };
+        for node in self.nodes.iter().filter(|node| declared.release.covers(&node.cell)) {
+            if let Some(known) = facts.nodes.get_mut(&node.node) {
+                known.upgrade = node.state;
+            }
         }
     }
 }

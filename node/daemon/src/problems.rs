@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use wattle_contracts::record::Upgrade;
 use wattle_mesh_core::problems::{Incident, Survey, Tracker};
 use wattle_mesh_net::WallClock;
 use wattle_node_api::{ProblemInfo, ProblemsReply};
@@ -20,6 +21,7 @@ pub(crate) use self::conditions::ConditionReporter;
 use crate::alerts::Alerts;
 use crate::api::describe_nodes;
 use crate::snapshot::SnapshotSources;
+use crate::upgrades;
 
 /// Interval between two surveys that nobody has asked for.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -97,11 +99,15 @@ impl Problems {
         let state = &self.snapshots.state;
         let mesh = state.mesh()?;
 
-        let mut facts = describe_nodes(state)?.facts();
+        let nodes = describe_nodes(state)?;
+        let mut facts = nodes.facts();
         for (id, node) in &mut facts.nodes {
             node.first_id = mesh.first(*id);
         }
-        facts.failing_destinations = self.alerts.failing();
+        if mesh.records().get(&Upgrade::key()).is_some() {
+            upgrades::describe(mesh).add_to(&mut facts);
+        }
+        facts.failing_destinations = self.alerts.failing(&nodes);
         let survey = Arc::new(self.snapshots.read(|snapshot| snapshot.survey(facts)));
 
         history.tracker.handle(state.now(), WallClock::default().now(), &survey);

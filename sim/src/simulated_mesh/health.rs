@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_contracts::record::{App, StoreInstance};
-use wattle_mesh_core::deployment::{
-    DataLocation, Deployment, ObservedNode, SiteRef, StoreLocations,
-};
+use wattle_contracts::id::{AppName, NodeId};
+use wattle_contracts::record::App;
+use wattle_mesh_core::deployment::{Deployment, ObservedNode, by_store, locate_stores};
 use wattle_mesh_core::health::{AppHealth, HealthObserver};
-use wattle_mesh_core::homes::HomeDirectory;
 use wattle_mesh_core::outcomes::{self, FailingHandlers};
 use wattle_mesh_core::statement::Runs;
 
@@ -53,13 +50,9 @@ impl SimulatedMesh {
         });
         let nodes: Vec<ObservedNode<'_>> = nodes.collect();
 
-        let locations = locate(desired.homes(), &apps);
-        let mut homes = StoreLocations::new();
-        for (instance, location) in &locations {
-            let site =
-                instance.site.as_ref().map(|at| SiteRef { label: &at.label, name: &at.value });
-            homes.entry(instance.store.clone()).or_default().insert(site, location.clone());
-        }
+        // A scenario revokes no node.
+        let locations = locate_stores(desired.homes(), &apps, &Some, &|_| false);
+        let homes = by_store(&locations);
 
         let links = desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
         let deployment = Deployment::new(&apps, links, &nodes, &homes);
@@ -67,24 +60,4 @@ impl SimulatedMesh {
         let observer = HealthObserver { node: machine.me, is_leaf, update: &|_| None };
         Some(read(&AppHealth::assess(&deployment, app, &observer)))
     }
-}
-
-/// The location of each instance of the stores of `apps`.
-fn locate(directory: &HomeDirectory, apps: &[App]) -> Vec<(StoreInstance, DataLocation)> {
-    let mut all = Vec::new();
-    for app in apps {
-        for (name, spec) in &app.providers {
-            let store = ComponentId::new(app.name.clone(), name.clone());
-            if spec.is_elected() {
-                for (instance, state) in directory.states(&store, spec) {
-                    let undecided = || DataLocation::Undecided(state.problem(&instance));
-                    let location = state.home().map_or_else(undecided, DataLocation::On);
-                    all.push((instance, location));
-                }
-            } else if let Some(home) = spec.node {
-                all.push((StoreInstance { store, site: None }, DataLocation::On(home)));
-            }
-        }
-    }
-    all
 }

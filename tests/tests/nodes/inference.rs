@@ -153,3 +153,24 @@ async fn a_signed_model_goes_along_with_its_app_to_the_node_that_runs_it() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn apply_fails_if_a_model_cannot_be_loaded() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("compute").start().await;
+    let model = mesh.folder().join("broken");
+    std::fs::create_dir(&model).unwrap();
+    for file in ["model.onnx", "config.json", "tokenizer.json"] {
+        std::fs::write(model.join(file), "{}").unwrap();
+    }
+    mesh.publisher().sign_beside(&model).await;
+
+    let app = "app = \"library\"\n[provider.small]\ncontract = \"wattle:inference\"\nbackend = \"onnx\"\n\
+               settings = { model = \"broken\" }\non = { name = \"compute\" }\n";
+    let why = node.apply(&mesh.write("app.toml", app)).await.refused();
+    if why.contains("does not include the backend `onnx`") {
+        let test = "apply_fails_if_a_model_cannot_be_loaded";
+        return requirement::left_out(test, "this binary was built without `onnx`");
+    }
+    assert!(why.contains("library/small can't start on"), "{why}");
+}

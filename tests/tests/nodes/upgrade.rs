@@ -110,8 +110,12 @@ async fn a_trial_survives_one_power_cut_and_is_rolled_back_after_the_second() {
     }
     shows(&node, &["old rolled-back"]).await;
     assert!(node.verb(["upgrade", "status"]).await.ok().contains("interrupted 2 times"));
+    let lists_it =
+        async || node.verb(["status", "--check"]).await.stdout.contains("(upgrade-failed/");
+    assert!(lists_it().await);
     node.verb(["upgrade".as_ref(), "cancel".as_ref(), "--key".as_ref(), mesh.key()]).await.ok();
     assert!(node.verb(["upgrade", "status"]).await.ok().starts_with("no upgrade is declared"));
+    assert!(!lists_it().await);
 }
 
 #[tokio::test]

@@ -166,6 +166,14 @@ impl Chain {
     }
 
     pub(crate) fn with<T>(&self, read: impl FnOnce(&Deployment<'_>) -> T) -> T {
+        self.with_revoked(&[], read)
+    }
+
+    pub(crate) fn with_revoked<T>(
+        &self,
+        revoked: &[crate::rights::BoundLabels],
+        read: impl FnOnce(&Deployment<'_>) -> T,
+    ) -> T {
         let nodes = self.nodes.iter().map(|node| ObservedNode {
             id: node_id(&node.name),
             name: Some(&node.name),
@@ -199,6 +207,9 @@ impl Chain {
             homes.entry(id("shop")).or_default().insert(site, DataLocation::Unusable(why.into()));
         }
         let links = self.links.iter().map(|(from, contract, to)| (from, contract, to));
-        read(&Deployment::new(std::slice::from_ref(&self.app), links, &nodes, &homes))
+        read(
+            &Deployment::new(std::slice::from_ref(&self.app), links, &nodes, &homes)
+                .with_vacated_sites(revoked),
+        )
     }
 }

@@ -2,7 +2,7 @@
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ReplicationMode::Majority;
-use wattle_contracts::wire::reasons::Reason;
+use wattle_contracts::wire::reasons::{Reason, awaits_model};
 
 use super::FindingLevel::{Failure, Starting, Waiting, Warning};
 use super::{HealthFinding, list};
@@ -62,6 +62,28 @@ pub(super) fn obstacle(
     }
 }
 
+/// Whether the offline site of `node` could still call `instance` at its last word, although `node` reported `error`.
+pub(super) fn has_offline_stand_in(
+    spec: PartSpec<'_>,
+    instance: &PartInstance<'_>,
+    node: &ObservedNode<'_>,
+    error: &str,
+) -> bool {
+    let is_up_there = |other: &&&ObservedNode<'_>| other.is_up_offline && other.cell == node.cell;
+    let mut serving = instance.serving.iter().filter(is_up_there);
+    let works = |replica: &&ObservedNode<'_>| {
+        let mut troubles = instance.failing.iter().filter(|(of, _)| of.id == replica.id);
+        troubles.all(|(_, why)| ReplicaTrouble::of(why).is_warning())
+    };
+    match (spec, &instance.data) {
+        (PartSpec::Component(_), _) => serving.next().is_some(),
+        (_, Some(DataLocation::Replicated)) => {
+            ReplicaTrouble::of(error) != ReplicaTrouble::NoQuorum && serving.any(works)
+        }
+        (PartSpec::Provider(_), _) => false,
+    }
+}
+
 /// The warning that a `caller` across an air gap needs one of `targets`, which are all on the observer's side.
 pub(super) fn cut_off<'a>(
     deployment: &Deployment<'a>,
@@ -109,6 +131,7 @@ pub(super) fn no_machine(id: &ComponentId, spec: PartSpec<'_>) -> HealthFinding 
 pub(super) fn fails_on(id: &ComponentId, node: &ObservedNode<'_>, error: &str) -> HealthFinding {
     let (level, kind, state) = match ReplicaTrouble::of(error) {
         ReplicaTrouble::Migrating => (Starting, StuckStarting, "is busy"),
+        _ if awaits_model(error) => (Starting, StuckStarting, "waits for its model"),
         _ if Reason::LacksValue.matches(error) => (Waiting, MissingValue, "waits for a value"),
         ReplicaTrouble::Damaged => (Failure, DamagedData, "fails"),
         _ => (Failure, AppFailing, "fails"),

@@ -8,7 +8,9 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
-use super::availability::{cut_off, fails_on, no_machine, obstacle, unusable};
+use super::availability::{
+    cut_off, fails_on, has_offline_stand_in, no_machine, obstacle, unusable,
+};
 use super::{
     AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas, work,
 };
@@ -19,8 +21,9 @@ use crate::deployment::{
 use crate::membership::NodeStatus;
 use crate::placement::{Candidate, rank};
 use crate::problems::ProblemKind::{
-    AppFailing, LostRedundancy, NoMachine, ParkedMessages, SiteVacant, UpdateFailed,
+    AppFailing, LostRedundancy, NoMachine, ParkedMessages, SiteSilent, UpdateFailed,
 };
+use crate::problems::VACANCY_ADVICE;
 use crate::statement::Backlog;
 
 /// Nodes that fell silent more than this long before their site did say nothing about its last version, in
@@ -66,12 +69,13 @@ pub(super) fn assess<'a>(
         assessor.note(None, HealthFinding::new(Failure, UpdateFailed, text));
     }
     let unlabelled = assessor.add_unlabelled(app);
+    if !observer.is_leaf {
+        assessor.add_vacated_sites();
+    }
     let backlog = assessor.add_backlogs(app);
     assessor.add_failing_handlers(app);
     if observer.is_leaf {
         assessor.add_horizon(observer);
-    } else {
-        assessor.add_vacated_sites();
     }
     assessor.add_idle_sites(observer);
     let instances = deployment
@@ -89,7 +93,8 @@ pub(super) fn assess<'a>(
     let Assessor { sites, findings, premature, mut carried, .. } = assessor;
     let mut sites: Vec<SiteHealth<'a>> = sites.into_values().collect();
     // The office holds the messages for a site that is silent, and those of all sites wait for an office that is.
-    let has_silent = sites.iter().any(|site| site.state == ServiceState::NoContact);
+    let has_silent =
+        sites.iter().any(|site| site.state == ServiceState::NoContact || site.is_vacant());
     let own = deployment.node(observer.node).map(ObservedNode::cell_site);
     for health in &mut sites {
         if health.state.is_silent() {
@@ -200,13 +205,15 @@ impl<'d, 'a> Assessor<'d, 'a> {
             let obstacle = self.obstacle(id, part.spec, (*site, instance));
             let hosts = self.hosts(id, part.spec, (*site, instance));
             for (node, error) in instance.failing.iter().filter(|(node, _)| node.is_offline) {
-                let (at, reported) =
-                    (Some(site.unwrap_or(node.cell_site())), fails_on(id, node, error));
+                let reported = fails_on(id, node, error);
                 let finding = match reported.level {
-                    Failure => HealthFinding { level: Warning, ..reported },
+                    Failure if has_offline_stand_in(part.spec, instance, node, error) => {
+                        HealthFinding { level: Warning, ..reported }
+                    }
+                    Failure => reported,
                     _ => HealthFinding { level: Info, kind: None, ..reported },
                 };
-                self.carry(at, finding);
+                self.carry(Some(site.unwrap_or(node.cell_site())), finding);
             }
             if let Some(obstacle) = &obstacle {
                 let nowhere = hosts.is_empty().then_some(*site);
@@ -443,7 +450,10 @@ impl<'d, 'a> Assessor<'d, 'a> {
             }
         }
         self.findings.extend(parked(elsewhere, " at other sites"));
-        if self.sites.values().all(|site| !site.state.is_silent() && !has_failure(&site.findings)) {
+        let explains = |site: &SiteHealth<'_>| {
+            site.state.is_silent() || site.is_vacant() || has_failure(&site.findings)
+        };
+        if !self.sites.values().any(explains) {
             self.findings.extend(work::overdue(elsewhere, " at other sites"));
         }
         total
@@ -455,7 +465,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
         let explained: BTreeSet<Site<'a>> = explained.map(|health| health.site).collect();
         for (site, finding) in work::failing_handlers(self.deployment, app) {
             if self.deployment.is_offline(site) {
-                self.carry(Some(site), HealthFinding { level: Warning, ..finding });
+                self.carry(Some(site), finding);
             } else if !explained.contains(&Some(site)) {
                 self.note(Some(site), finding);
             }
@@ -464,11 +474,11 @@ impl<'d, 'a> Assessor<'d, 'a> {
 
     /// Lists the sites whose machines were all revoked, until they get new ones or are closed.
     fn add_vacated_sites(&mut self) {
-        let text = "its machines were revoked: replace them (see: wattle help lost-site), or close the site";
+        let text = format!("its machines were revoked: {VACANCY_ADVICE}");
         for site in self.deployment.vacated_sites(&self.app.name) {
             let health = self.site(Some(site));
             health.state = ServiceState::Waiting;
-            health.findings.insert(HealthFinding::new(Waiting, SiteVacant, text));
+            health.findings.insert(HealthFinding::new(Waiting, SiteSilent, &text));
         }
     }
 

@@ -1,10 +1,12 @@
 use proptest::prelude::*;
-use wattle_contracts::record::{Update, UpdatePolicy};
+use wattle_contracts::record::{MemberBinding, Update, UpdatePolicy};
 
 use super::ServiceState::{Failing, NoContact, Serving, Starting, Waiting};
 use super::*;
 use crate::deployment::fixture::{Chain, id, node_id};
 use crate::membership::NodeStatus;
+use crate::problems::{MeshFacts, Survey};
+use crate::rights::BoundLabels;
 
 fn assess<T>(chain: &Chain, from: &str, read: impl FnOnce(&AppHealth<'_>) -> T) -> T {
     let update = |site: SiteRef<'_>| {
@@ -271,4 +273,46 @@ fn an_offline_site_needs_attention_only_for_what_it_has_reported() {
     assert_eq!(summary(&chain), "serves at both connected sites, but ship needs attention");
     chain.link("till", "books");
     assert!(site(&chain, "ship").1.contains("can't call chain/books across the air gap"));
+}
+
+/// The id and the severity of each problem that the office sees.
+fn problems(chain: &Chain, revoked: &[BoundLabels]) -> Vec<String> {
+    let observer = HealthObserver { node: node_id("hq-1"), is_leaf: false, update: &|_| None };
+    chain.with_revoked(revoked, |all| {
+        let app = &all.apps()[0];
+        let health = AppHealth::assess(all, app, &observer);
+        let survey = Survey::of(&MeshFacts::default(), all, [(&app.name, health)]);
+        let all = survey.problems().into_iter();
+        all.map(|problem| format!("{} {}", problem.id, problem.severity.name())).collect()
+    })
+}
+
+#[test]
+fn a_failure_from_a_bundle_is_critical_unless_another_machine_there_serves() {
+    let mut chain = Chain::new(&["ship"]);
+    chain.lose("ship");
+    chain.offline.push("ship");
+    for (node, severity) in [("ship-2", "warning"), ("ship-1", "critical")] {
+        chain.node(node).runs.components.remove(&id("till"));
+        chain.node(node).fail("till", "no room");
+        assert_eq!(problems(&chain, &[]), [format!("app-failing/chain/ship {severity}")]);
+    }
+}
+
+#[test]
+fn a_site_whose_machines_were_revoked_keeps_the_one_problem_of_its_silence() {
+    let mut chain = Chain::new(&["north", "south"]);
+    chain.lose("north");
+    assert_eq!(problems(&chain, &[]), ["site-silent/north critical"]);
+
+    let binding = MemberBinding {
+        labels: chain.node("north-1").labels.clone(),
+        ..MemberBinding::new(node_id("north-1"), None)
+    };
+    chain.nodes.retain(|node| node.cell.as_str() != "north");
+    chain.unusable.push(("north", "its home was revoked"));
+    let overdue = Backlog { waiting: 3, waited_minutes: 60, ..Backlog::default() };
+    chain.node("hq-1").backlog.insert("chain".parse().unwrap(), overdue);
+    let revoked = [BoundLabels::new(None, Some(&binding))];
+    assert_eq!(problems(&chain, &revoked), ["site-silent/north critical"]);
 }

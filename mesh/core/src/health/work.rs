@@ -80,7 +80,14 @@ fn has_working_replica<'a>(
         node.failing_handlers.get(&id.app).is_some_and(|keys| keys.contains(&key))
     };
     let instance = deployment.part(id).and_then(|part| part.instance_for(node));
-    instance.is_some_and(|(_, it)| it.serving.iter().any(|other| other.is_alive() && !fails(other)))
+    let is_up = |other: &ObservedNode<'_>| {
+        if node.is_alive() {
+            other.is_alive()
+        } else {
+            other.is_up_offline && other.cell == node.cell
+        }
+    };
+    instance.is_some_and(|(_, it)| it.serving.iter().any(|other| is_up(other) && !fails(other)))
 }
 
 /// The warning about the messages of `backlog`, if the oldest has waited too long.

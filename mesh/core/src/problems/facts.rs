@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, LocalName, NodeId};
+use wattle_contracts::record::UpgradeState;
 use wattle_contracts::trust::UnixMillis;
 
 use super::Conditions;
@@ -34,6 +35,8 @@ pub struct NodeFacts {
     pub cell: CellName,
     /// Whether it responds.
     pub standing: Standing,
+    /// Whether its line is metered, so that its silence is noticed late.
+    pub is_metered: bool,
     /// The time of the last contact, if it is not up and that is known.
     pub last_contact: Option<UnixMillis>,
     /// The conditions that it has announced.
@@ -42,6 +45,8 @@ pub struct NodeFacts {
     pub certificate: CertificateState,
     /// Whether its right to renew certificates ends soon, or has ended.
     pub is_ending_renewer: bool,
+    /// Its state in the declared upgrade of Wattle.
+    pub upgrade: UpgradeState,
     /// Whether it has found damage in a store.
     pub has_damage: bool,
     /// Whether another node runs with its key.
@@ -58,10 +63,12 @@ impl NodeFacts {
             name,
             cell,
             standing: Standing::Up,
+            is_metered: false,
             last_contact: None,
             conditions: Conditions::default(),
             certificate: CertificateState::Valid,
             is_ending_renewer: false,
+            upgrade: UpgradeState::Idle,
             has_damage: false,
             has_duplicate_key: false,
             is_refused: false,

@@ -33,12 +33,10 @@ macro_rules! problem_kinds {
 }
 
 problem_kinds! {
-    /// No node of a connected site responds.
+    /// No node of a connected site responds, or an open site has none left.
     SiteSilent = "site-silent",
     /// The last bundle of an offline site is older than expected.
     SiteOverdue = "site-overdue",
-    /// All machines of an open site were revoked.
-    SiteVacant = "site-vacant",
     /// Two live nodes of a site don't reach each other.
     SiteSplit = "site-split",
     /// A node does not respond, while its site does.
@@ -57,6 +55,8 @@ problem_kinds! {
     UpdateFailed = "update-failed",
     /// A site can't switch in its maintenance window.
     UpdateStuck = "update-stuck",
+    /// A node has rolled the upgrade of Wattle back, or can't run the release.
+    UpgradeFailed = "upgrade-failed",
     /// A store or a component has fewer working replicas than it asks for.
     LostRedundancy = "lost-redundancy",
     /// A replicated store reaches no majority.
@@ -116,9 +116,6 @@ impl ProblemKind {
         match self {
             Self::SiteSilent => "check its line and its power; see: wattle help no-contact".into(),
             Self::SiteOverdue => "fetch a stick from there; see: wattle bundle status".into(),
-            Self::SiteVacant => {
-                "replace the machines, or close the site; see: wattle help lost-site".into()
-            }
             Self::SiteSplit => {
                 "check the site's network; if the machines are in different places, give each \
                  place its own label `cell`; see: wattle node ls"
@@ -135,6 +132,11 @@ impl ProblemKind {
                 format!("read the reason: {status}; see: wattle help failed-update")
             }
             Self::UpdateStuck => format!("check the site's window and clock: {status}"),
+            Self::UpgradeFailed => {
+                "read the reason: wattle mesh upgrade status; then repeat the upgrade, or withdraw \
+                 it: wattle mesh upgrade cancel"
+                    .into()
+            }
             Self::LostRedundancy => format!("add or repair the machines that it lacks: {status}"),
             Self::NoQuorum => "bring its voters back; see: wattle help no-quorum".into(),
             Self::StoreWithoutHome => {
@@ -179,7 +181,7 @@ impl ProblemKind {
             // Longer than the compiler's timeout.
             Self::StuckStarting | Self::LostRedundancy => 600,
             // Apps are often deployed shortly before their machines and values arrive.
-            Self::NoMachine | Self::MissingValue | Self::SiteVacant => 300,
+            Self::NoMachine | Self::MissingValue => 300,
             Self::SiteSplit | Self::Refused | Self::AlertsFailing => 30,
             Self::SiteSilent | Self::NodeDown | Self::NoQuorum => 20,
             _ => 5,
@@ -204,7 +206,14 @@ impl ProblemKind {
 
     /// Whether only news from its site or node tells of it. The others follow from records.
     pub(super) fn needs_contact(self) -> bool {
-        !matches!(self, Self::SiteSilent | Self::Certificate | Self::Renewer | Self::AlertsFailing)
+        !matches!(
+            self,
+            Self::SiteSilent
+                | Self::UpgradeFailed
+                | Self::Certificate
+                | Self::Renewer
+                | Self::AlertsFailing
+        )
     }
 }
 

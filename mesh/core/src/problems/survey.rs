@@ -1,13 +1,14 @@
 //! Derives the problems of one moment, each from its cause.
 //!
-//! A finding that blames absent nodes becomes part of their problem, or of that of their silent site. A finding about a
-//! store or component that several sites depend on becomes one problem, at the place of that part.
+//! A finding that blames absent nodes becomes part of their problem, or of that of their silent site. So does every finding
+//! at a site that has no machine left. A finding about a store or component that several sites depend on becomes one
+//! problem, at the place of that part.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
-use wattle_contracts::record::StoreSite;
+use wattle_contracts::record::{StoreSite, UpgradeState};
 use wattle_contracts::trust::UnixMillis;
 
 use super::Severity::{Critical, Warning};
@@ -129,11 +130,14 @@ impl<'f> Surveyor<'f> {
             // The site fell silent with its last node.
             let last = nodes.iter().max_by_key(|node| node.last_contact);
             let is_planned = last.is_some_and(|node| node.standing == Standing::Stopped);
-            self.add_silent(site_of(cell), last.and_then(|node| node.last_contact), is_planned);
+            let since = last.and_then(|node| node.last_contact);
+            let is_metered = nodes.iter().any(|node| node.is_metered);
+            let silence = self.silence(site_of(cell), since);
+            self.add(Problem { is_planned, is_metered, ..silence });
         }
 
         for cell in &facts.overdue {
-            self.add_of_site(ProblemKind::SiteOverdue, site_of(cell));
+            self.add_overdue(site_of(cell));
         }
         for [one, other] in &facts.cuts {
             let (Some(one), Some(other)) = (facts.nodes.get(one), facts.nodes.get(other)) else {
@@ -149,28 +153,25 @@ impl<'f> Surveyor<'f> {
         }
     }
 
-    fn add_silent(
-        &mut self,
-        site: StoreSite,
-        since: Option<UnixMillis>,
-        is_planned: bool,
-    ) -> ProblemId {
+    /// Notes that `site` is silent, and returns that problem.
+    fn silence(&mut self, site: StoreSite, since: Option<UnixMillis>) -> Problem {
         self.survey.silent_sites.insert(site.clone());
         let text = format!("no contact with {}", self.title(&site));
         let subject = Subject { site: Some(site), ..Subject::default() };
-        let problem = self.problem(ProblemKind::SiteSilent, Critical, subject, text);
-        self.add(Problem { since, is_planned, ..problem })
+        Problem { since, ..self.problem(ProblemKind::SiteSilent, Critical, subject, text) }
     }
 
-    /// Adds that `site` is overdue or vacant.
-    fn add_of_site(&mut self, kind: ProblemKind, site: StoreSite) -> ProblemId {
-        let title = self.title(&site);
-        let text = match kind {
-            ProblemKind::SiteVacant => format!("all machines of {title} were revoked"),
-            _ => format!("the next bundle of {title} is overdue"),
-        };
+    fn add_vacancy(&mut self, site: StoreSite) -> ProblemId {
+        let text = format!("all machines of {} were revoked", self.title(&site));
         let subject = Subject { site: Some(site), ..Subject::default() };
-        self.add(self.problem(kind, Warning, subject, text))
+        let problem = self.problem(ProblemKind::SiteSilent, Critical, subject, text);
+        self.add(Problem { is_vacancy: true, ..problem })
+    }
+
+    fn add_overdue(&mut self, site: StoreSite) -> ProblemId {
+        let text = format!("the next bundle of {} is overdue", self.title(&site));
+        let subject = Subject { site: Some(site), ..Subject::default() };
+        self.add(self.problem(ProblemKind::SiteOverdue, Warning, subject, text))
     }
 
     fn add_node(&mut self, id: NodeId, node: &NodeFacts) {
@@ -190,6 +191,14 @@ impl<'f> Surveyor<'f> {
         }
         if node.has_duplicate_key {
             self.add_of_node(DuplicateKey, Critical, id, "shares its key with another node");
+        }
+        let upgrade = match node.upgrade {
+            UpgradeState::RolledBack => Some("has rolled the upgrade of Wattle back"),
+            UpgradeState::Unable => Some("can't take the upgrade of Wattle"),
+            _ => None,
+        };
+        if let Some(predicate) = upgrade {
+            self.add_of_node(ProblemKind::UpgradeFailed, Warning, id, predicate);
         }
 
         if !matches!(node.standing, Standing::Up | Standing::Offline) {
@@ -257,6 +266,12 @@ impl<'f> Surveyor<'f> {
             self.add_finding(deployment, app, None, finding);
         }
         for site in &health.sites {
+            if let Some(at) = site.site.filter(|_| site.is_vacant()) {
+                self.survey.stopped.insert((app.clone(), Some(owned(at))));
+                let id = self.add_vacancy(owned(at));
+                self.affect(&id, app, Critical);
+                continue;
+            }
             if let Some(at) = site.site.filter(|_| site.state == ServiceState::NoContact) {
                 self.add_no_contact(deployment, app, at, site.last_contact);
             }
@@ -273,8 +288,11 @@ impl<'f> Surveyor<'f> {
     fn add_hosted_apps(&mut self, deployment: &Deployment<'_>) {
         let mut by_node = BTreeMap::<NodeId, Vec<&mut Problem>>::new();
         for problem in self.survey.problems.values_mut() {
-            // The findings tell which apps miss a node, and a renewer serves none.
-            let is_judged = matches!(problem.kind, ProblemKind::NodeDown | ProblemKind::Renewer);
+            // The findings tell which apps miss a node. No app depends on a renewer or an upgrade.
+            let is_judged = matches!(
+                problem.kind,
+                ProblemKind::NodeDown | ProblemKind::Renewer | ProblemKind::UpgradeFailed
+            );
             if let Some(node) = problem.subject.node
                 && problem.subject.app.is_none()
                 && !is_judged
@@ -314,7 +332,8 @@ impl<'f> Surveyor<'f> {
         let nodes = deployment.nodes_at(site).iter();
         let mut ids: Vec<ProblemId> = nodes.filter_map(|node| self.add_absent(node.id)).collect();
         if ids.is_empty() {
-            ids.push(self.add_silent(owned(site), last_contact, false));
+            let silence = self.silence(owned(site), last_contact);
+            ids.push(self.add(silence));
         }
         for id in ids {
             self.affect(&id, app, Critical);
@@ -346,11 +365,11 @@ impl<'f> Surveyor<'f> {
 
         let shared = match kind {
             ProblemKind::DamagedData => cause.node.and_then(|node| self.add_damage(node)),
-            ProblemKind::SiteOverdue | ProblemKind::SiteVacant => {
+            ProblemKind::SiteOverdue => {
                 // Bundles belong to cells, whichever label defines the app's sites.
                 let node = site.and_then(|site| deployment.nodes_at(site).first());
                 let site = node.map(|node| node.cell_site()).or(site);
-                site.map(|site| self.add_of_site(kind, owned(site)))
+                site.map(|site| self.add_overdue(owned(site)))
             }
             _ => None,
         };
@@ -408,6 +427,8 @@ impl<'f> Surveyor<'f> {
             text,
             since: None,
             is_planned: false,
+            is_metered: false,
+            is_vacancy: false,
         }
     }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreDeletion, StoreInstance, StoreSite};
 use wattle_contracts::trust::UnixMillis;
+pub use wattle_mesh_core::deployment::{HOME_IS_GONE, REPLICAS_ARE_UNKNOWN};
 use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_mesh_core::stores::CopyAge;
 use wattle_node_local::store_report::{Damage, StoreSize};
@@ -19,15 +20,6 @@ pub const NODE_IS_REVOKED: &str = "this node was revoked, so no other node would
 /// The way in which the machine of a revoked node joins again.
 pub const REJOIN_AFTER_REVOCATION: &str =
     "stop its node (wattle node leave), move its data folder away, and join with a new invitation";
-
-/// The explanation for a store whose home was revoked.
-pub const HOME_IS_GONE: &str = "its home was revoked, so its data is gone; to continue with an empty store: \
-     wattle app apply --new-stores app.toml (in a project: wattle deploy --new-stores)";
-
-/// The explanation for a replicated store whose first home was revoked, at a node that has never met another replica.
-pub const REPLICAS_ARE_UNKNOWN: &str = "its first home was revoked, and no other replica is known: connect each machine \
-     that may have one, or revoke it. If none is left, continue with an empty store: wattle app apply --new-stores \
-     app.toml (in a project: wattle deploy --new-stores)";
 
 /// The target of a question about the stores of all apps.
 pub const STORES_OF_ALL: &str = "wattle/stores";

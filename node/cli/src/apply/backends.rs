@@ -1,16 +1,16 @@
 //! Waiting for the backends of an app whose components run.
 //!
-//! A program is part of the app, so the command fails if it can't start. A server is not, and its password may be put
-//! afterwards: while it fails, the app is only declared. The same holds for the device of a program that runs, and for a
-//! model, which a node reports as failing for as long as it is fetching it.
+//! A program or a model is part of the app, so the command fails if it can't start. A server is not, and its password may
+//! be put afterwards: while it fails, the app is only declared. The same holds for the device of a program that runs, and
+//! for a model that a node is still fetching or loading.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::manifest::{Manifest, ManifestProvider, Process};
+use wattle_contracts::manifest::{Manifest, ManifestProvider};
 use wattle_contracts::record::ProviderKind;
-use wattle_contracts::wire::reasons::Reason;
+use wattle_contracts::wire::reasons::{Reason, awaits_model};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{AppsReply, Client, NodeInfo, NodesReply, ProviderInfo};
 
@@ -87,12 +87,13 @@ impl BackendWatch<'_> {
                 let on = selector(&provider.on);
                 unplaced.push(format!("provider `{name}` waits for a node with the labels {on}"));
             }
-            let is_program = matches!(&provider.kind, ProviderKind::Backend(backend) if backend.name == Process::BACKEND);
+            let is_shipped =
+                matches!(&provider.kind, ProviderKind::Backend(backend) if backend.runs_on_node());
             let one = Awaited {
                 id: ComponentId::new(self.manifest.app.clone(), name.clone()),
                 is_broker: provider.kind.is_broker(),
                 // Otherwise some nodes keep another version, and report its failures.
-                must_start: is_program && state == State::Running,
+                must_start: is_shipped && state == State::Running,
                 is_suspect: known.iter().any(|note| Reason::BackendFailed(name).matches(note)),
                 failing_since: None,
             };
@@ -130,10 +131,11 @@ impl BackendWatch<'_> {
             for info in reply.apps.iter().flat_map(|app| &app.providers) {
                 let Some(one) = awaited.iter_mut().find(|one| one.id == info.id) else { continue };
                 let name = &info.id.name;
-                if let Some((node, why)) = info.failing.first_key_value() {
+                if let Some((node, why)) = info.failing.iter().min_by_key(|(_, why)| may_pass(why))
+                {
                     let node = reply.names.short(*node);
                     let why = shown(why);
-                    let is_fatal = one.must_start && !Reason::ProgramUnhealthy.matches(&why);
+                    let is_fatal = one.must_start && !may_pass(&why);
                     let since = *one.failing_since.get_or_insert_with(Instant::now);
                     if is_fatal && (is_over || since.elapsed() >= FAILURE_TIME) {
                         return Err(NotRunning::Failing { id: info.id.clone(), node, why }.into());
@@ -172,6 +174,11 @@ impl Awaited {
             REPORT_TIME
         }
     }
+}
+
+/// Whether the failure `why` of a program or model may end without a new version.
+fn may_pass(why: &str) -> bool {
+    Reason::ProgramUnhealthy.matches(why) || awaits_model(why)
 }
 
 /// Whether `provider` has a backend that is not part of the node.

@@ -41,9 +41,6 @@ pub(super) struct Rollout<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<&'a str>,
     steps: BTreeMap<String, Step<'a>>,
-    /// The words for the headline, if an upgrade has failed. The node lists no problem for that.
-    #[serde(skip)]
-    pub(super) trouble: Option<&'static str>,
 }
 
 /// The part of one site or node in a rollout.
@@ -92,7 +89,6 @@ impl<'a> Rollout<'a> {
             notes: Vec::new(),
             detail: Some(&update.text),
             steps: BTreeMap::new(),
-            trouble: None,
         };
         let Some(all) = &update.sites else { return rollout };
 
@@ -124,11 +120,6 @@ impl<'a> Rollout<'a> {
         } else {
             "done"
         };
-        let trouble = if has_stopped {
-            Some("the upgrade of Wattle has stopped")
-        } else {
-            has_unable.then_some("not all machines can take the upgrade of Wattle")
-        };
 
         let mut notes = absentees(reply);
         notes.extend(missing_zones(reply));
@@ -145,7 +136,6 @@ impl<'a> Rollout<'a> {
             notes,
             detail: None,
             steps: covered(reply).map(step).collect(),
-            trouble,
         })
     }
 }

@@ -166,19 +166,12 @@ impl SiteSummary {
 
     /// Whether `problem`, which is at this site, is the last news of a failure there.
     ///
-    /// An app is only reported as failing at a connected site. The failure of any other is a problem that stays open. One
-    /// from a bundle is a warning, since it may be weeks old.
+    /// An app is only reported as failing at a connected site. The failure of any other is a problem that stays open.
     pub(super) fn has_last_failed_by(&self, problem: &ProblemInfo) -> bool {
-        let is = |kind: ProblemKind| problem.kind == kind.name();
-        let stops_app =
-            problem.is_critical() && !problem.affects.is_empty() && !is(ProblemKind::SiteSilent);
-        match self.contact {
-            Contact::Connected | Contact::Unexpected => false,
-            Contact::Lost => stops_app,
-            Contact::Offline => {
-                stops_app || is(ProblemKind::AppFailing) || is(ProblemKind::HandlerFailing)
-            }
-        }
+        matches!(self.contact, Contact::Lost | Contact::Offline)
+            && problem.is_critical()
+            && !problem.affects.is_empty()
+            && problem.kind != ProblemKind::SiteSilent.name()
     }
 
     fn add_app(&mut self, health: &SiteHealthInfo) {
@@ -198,6 +191,8 @@ impl SiteSummary {
         if self.has_last_failed_by(problem) {
             self.state = SiteState::Failing;
         } else if problem.kind == ProblemKind::SiteSilent.name() {
+            // A site whose machines were all revoked has none that could be missed.
+            self.contact = Contact::Lost;
             self.state = self.state.min(SiteState::NoContact);
         } else {
             self.add_severity(problem);

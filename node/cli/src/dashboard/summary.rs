@@ -211,7 +211,7 @@ impl<'a> Summary<'a> {
         Self {
             mesh: &state.nodes.mesh,
             here: nodes.iter().find(|node| node.is_self).map(|node| node.id),
-            verdict: Verdict::of(state, &called, &sites, upgrade.as_ref()),
+            verdict: Verdict::of(state, &called, &sites),
             flags,
             stale,
             problems: problems(&state.problems, &sites),

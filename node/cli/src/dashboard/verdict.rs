@@ -8,7 +8,6 @@ use wattle_mesh_core::health::list;
 use wattle_mesh_core::problems::ProblemKind;
 use wattle_node_api::{AppHealthInfo, HealthState, NodeInfo, ProblemInfo};
 
-use super::rollouts::Rollout;
 use super::sites::{Contact, Sites, is_cell, key_of_health, key_of_problem};
 use super::source::MeshState;
 use crate::output::counted;
@@ -72,13 +71,8 @@ pub(super) fn called(nodes: &[NodeInfo]) -> Called {
 }
 
 impl Verdict {
-    pub(super) fn of(
-        state: &MeshState,
-        called: &Called,
-        sites: &Sites,
-        upgrade: Option<&Rollout<'_>>,
-    ) -> Self {
-        let (level, sentence) = headline(state, sites, upgrade);
+    pub(super) fn of(state: &MeshState, called: &Called, sites: &Sites) -> Self {
+        let (level, sentence) = headline(state, sites);
 
         let notes = state.apps.apps.iter().flat_map(|app| &app.health).flat_map(|one| &one.notes);
         let mut remarks: BTreeSet<String> =
@@ -96,7 +90,7 @@ impl Verdict {
     }
 }
 
-fn headline(state: &MeshState, sites: &Sites, upgrade: Option<&Rollout<'_>>) -> Clause {
+fn headline(state: &MeshState, sites: &Sites) -> Clause {
     let (due, silenced): (Vec<&ProblemInfo>, Vec<_>) =
         state.present_problems().partition(|problem| problem.needs_action());
     let is_other_critical = |problem: &&&ProblemInfo| {
@@ -107,13 +101,8 @@ fn headline(state: &MeshState, sites: &Sites, upgrade: Option<&Rollout<'_>>) -> 
     let bad = failures(state, sites)
         .or_else(|| (critical > 0).then(|| needing_action(critical, "critical problem")));
     let unread = state.problems_unread.as_ref().map(|_| "the problems can't be read".to_owned());
-    let failed_upgrade = upgrade.and_then(|upgrade| upgrade.trouble).map(str::to_owned);
-    let clauses = [
-        (Level::Bad, bad),
-        (Level::Unknown, silence(sites, &silenced)),
-        (Level::Unknown, unread),
-        (Level::Attention, failed_upgrade),
-    ];
+    let clauses =
+        [(Level::Bad, bad), (Level::Unknown, silence(sites, &silenced)), (Level::Unknown, unread)];
     let (levels, texts): (Vec<Level>, Vec<String>) =
         clauses.into_iter().filter_map(|(level, text)| Some((level, text?))).unzip();
 
@@ -263,7 +252,7 @@ pub(super) mod tests {
         let nodes = json!({"mesh": "mesh", "nodes": nodes, "differs": [], "renewers": []});
         let nodes: wattle_node_api::NodesReply = serde_json::from_value(nodes).unwrap();
         MeshState {
-            problems: nodes.problems_of_machines(),
+            problems: nodes.problems_of_machines(None),
             problems_unread: None,
             policies: BTreeMap::new(),
             upgrade: None,
@@ -317,8 +306,7 @@ pub(super) mod tests {
         let fails = ["bad", "The app chain fails at north.", "failing"];
         let silenced = json!({ "silenced_until": 9 });
         assert_eq!(said(&with(chain("alive", "failing"), "app-failing", &silenced)), fails);
-        let carried = json!({ "severity": "warning" });
-        assert_eq!(said(&with(chain("offline", "offline"), "app-failing", &carried)), fails);
+        assert_eq!(said(&with(chain("offline", "offline"), "app-failing", &json!({}))), fails);
 
         let silent = || chain("unreachable", "no-contact");
         assert_eq!(said(&silent()), ["unknown", "No contact with north.", "no-contact"]);
@@ -360,6 +348,13 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn a_site_whose_machines_were_revoked_is_in_the_headline() {
+        let mut state = with(chain("alive", "waiting"), "site-silent", &json!({}));
+        state.nodes.nodes.pop();
+        assert_eq!(said(&state), ["unknown", "No contact with north.", "no-contact"]);
+    }
+
+    #[test]
     fn a_silence_does_not_excuse_another_app() {
         let unrelated = json!({ "severity": "warning", "affects": [], "silenced_until": 9 });
         let state = with(chain("alive", "starting"), "low-disk", &unrelated);
@@ -395,7 +390,8 @@ pub(super) mod tests {
                 "partial": false,
             });
             let upgrade = serde_json::from_value(reply).unwrap();
-            let state = MeshState { upgrade, ..chain("alive", "serving") };
+            let mut state = MeshState { upgrade, ..chain("alive", "serving") };
+            state.problems = state.nodes.problems_of_machines(state.upgrade.as_ref());
             let summary = crate::dashboard::summary_of(&state);
             [summary["upgrade"]["state"].clone(), summary["verdict"]["level"].clone()]
         };

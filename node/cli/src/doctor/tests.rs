@@ -21,7 +21,7 @@ fn findings(change: impl FnOnce(&mut Value, &mut Value)) -> Vec<Finding> {
     change(&mut peer, &mut diagnosis);
     let nodes = json!({ "mesh": "", "nodes": [peer], "differs": [], "renewers": [] });
     let nodes: NodesReply = serde_json::from_value(nodes).unwrap();
-    check(&nodes, &serde_json::from_value(diagnosis).unwrap(), &nodes.problems_of_machines())
+    check(&nodes, &serde_json::from_value(diagnosis).unwrap(), &nodes.problems_of_machines(None))
 }
 
 /// Asserts that `change` causes exactly one finding that is not ok.

@@ -15,7 +15,9 @@ pub(crate) async fn present(client: &Client, nodes: &NodesReply) -> Result<Vec<P
     let mut problems = match client.get::<ProblemsReply>("/v1/problems").await {
         Ok(reply) => reply.problems,
         // Over the network, an older node refuses a path that it does not know.
-        Err(ClientError::TooOld { .. } | ClientError::Refused(_)) => nodes.problems_of_machines(),
+        Err(ClientError::TooOld { .. } | ClientError::Refused(_)) => {
+            nodes.problems_of_machines(client.get("/v1/upgrade").await.ok().as_ref())
+        }
         Err(error) => return Err(error.into()),
     };
     problems.retain(|problem| problem.end.is_none());

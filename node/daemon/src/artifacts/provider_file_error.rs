@@ -3,6 +3,7 @@
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::manifest::ProcessError;
 use wattle_contracts::provider::MigrationSetError;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_node_base::publishers::RunRefusal;
 
 use super::fetch::ArtifactFetchError;
@@ -47,7 +48,7 @@ pub(crate) enum ProviderFileError {
     #[error("its model {0} was not uploaded")]
     ModelNotSent(Digest),
     /// The model of this provider has not been fetched yet.
-    #[error("this node is still fetching the model of `{0}`")]
+    #[error("{reason}`{0}`", reason = Reason::FetchingModel)]
     ModelNotFetched(ComponentId),
     /// The file is not a model.
     #[error("its file {0} is not a model")]

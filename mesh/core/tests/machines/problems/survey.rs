@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use wattle_contracts::id::{CellName, ComponentId, ContractId, Digest, Labels, PublisherKey};
-use wattle_contracts::record::{App, ComponentSpec, Declaration, ProviderKind, ProviderSpec};
+use wattle_contracts::record::{
+    App, ComponentSpec, Declaration, ProviderKind, ProviderSpec, UpgradeState,
+};
 use wattle_mesh_core::deployment::{DataLocation, Deployment, ObservedNode, StoreLocations};
 use wattle_mesh_core::health::{AppHealth, HealthObserver};
 use wattle_mesh_core::membership::NodeStatus;
@@ -185,6 +187,33 @@ fn a_site_without_apps_counts_and_an_offline_one_only_when_it_is_overdue() {
             "site-overdue/shop-2 warning 0: the next bundle of shop-2 is overdue",
         ]
     );
+}
+
+#[test]
+fn a_failed_upgrade_is_a_warning_also_while_its_node_is_down() {
+    let survey = survey_with(&["south-2"], None, |facts| {
+        facts.nodes.get_mut(&node(0)).unwrap().upgrade = UpgradeState::Unable;
+        facts.nodes.get_mut(&node(1)).unwrap().upgrade = UpgradeState::Waiting;
+        facts.nodes.get_mut(&node(4)).unwrap().upgrade = UpgradeState::RolledBack;
+    });
+    let [office, till] = [0, 4].map(|number| node(number).short());
+    let mut expected = vec![
+        format!("upgrade-failed/{office} warning 0: hq-1 at hq can't take the upgrade of Wattle"),
+        format!(
+            "upgrade-failed/{till} warning 0: south-2 at south has rolled the upgrade of Wattle back"
+        ),
+    ];
+    expected.sort();
+    assert_eq!(lines(&survey)[1..], expected);
+}
+
+#[test]
+fn a_model_that_is_being_fetched_is_a_start_and_no_failure() {
+    let why =
+        "away since 2027-01-01T00:00:00Z: this node is still fetching the model of `sales/books`";
+    let survey = survey(&[], Some(("hq-1", id("sales", "books"), why)));
+    let kinds: Vec<_> = survey.problems().iter().map(|problem| problem.kind).collect();
+    assert_eq!(kinds, [ProblemKind::StuckStarting]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::{io, thread};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_node_providers::error::BackendError;
 use wattle_runtime::value::inference::{InferenceError, InferenceReply, InferenceRequest};
 
@@ -87,7 +88,7 @@ impl Worker {
             Ok(Ok(State::Loading | State::Loaded)) => Ok(()),
             Ok(Err(_)) => Err(BackendError::Other(BROKEN.into())),
             Err(_) => Err(BackendError::Unreachable(
-                "its model is still being loaded, and calls wait for it".into(),
+                Reason::LoadingModel.with(", and calls wait for it").into(),
             )),
         }
     }
