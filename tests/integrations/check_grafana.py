@@ -1,4 +1,4 @@
-"""Runs each query of the dashboard in a Prometheus that scrapes three nodes."""
+"""Runs each query of the dashboard, and the alerting rule, in a Prometheus that scrapes three nodes."""
 
 import json
 import re
@@ -29,7 +29,9 @@ def check(lab: Lab) -> None:
     lab.ask("wattle deploy counter --no-build")
     targets = [f"127.0.0.1:946{number}" for number in range(3)]
     job = {"job_name": "wattle", "scrape_interval": "2s", "static_configs": [{"targets": targets}]}
-    lab.write("prometheus.yml", json.dumps({"scrape_configs": [job]}))
+    rules = [str(FILES / "prometheus/wattle-rules.yml")]
+    config = {"global": {"evaluation_interval": "2s"}, "rule_files": rules, "scrape_configs": [job]}
+    lab.write("prometheus.yml", json.dumps(config))
     lab.run("prometheus --version 2>&1 | sed -n 1p")
     lab.start("prometheus", "prometheus --web.listen-address 127.0.0.1:9090")
     eventually("Prometheus scrapes them", lambda: query("sum(up)") == ["3"])
@@ -43,6 +45,9 @@ def check(lab: Lab) -> None:
         expression = expression.replace("$node", ".+").replace("$app", "counter").replace("$__rate_interval", "1m")
         eventually(title, lambda: query(expression))
         print("   ", *query(expression))
+
+    alert = 'ALERTS{alertname="WattleProblem",id="handler-failing/counter/north"}'
+    eventually("the failing route is one alert", lambda: query(alert) == ["1"])
 
 
 def query(expression: str) -> list[str]:

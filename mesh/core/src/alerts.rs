@@ -1,8 +1,9 @@
 //! Sends the starts and ends of [problems](crate::problems) to webhooks.
 //!
-//! Each destination has a [`Ledger`]: its incidents, what the webhook has been told, and the notifications that wait. The
-//! first by rank of the live nodes at the destination's site is its [`sender`]. That node saves the ledger and copies it to its
-//! neighbours before a request and after it, so whichever node sends next continues where it has stopped.
+//! Each destination has a [`Ledger`]: its incidents, what the webhook has been told, and the notifications that wait. One
+//! live node at the destination's site [sends](Ledger::senders). It saves the ledger and copies it to its neighbours before a
+//! request and after it, so whichever node sends next continues where it has stopped. It loses its turn if its requests keep
+//! failing, or if its neighbours find that it does not send.
 //!
 //! A notification is repeated only if its sender fails between the webhook's response and that copy, or if two nodes of the
 //! site send because they don't reach each other.
@@ -13,13 +14,11 @@ mod notifier;
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::trust::UnixMillis;
 
 pub use self::format::{Formatter, REFRESH_INTERVAL, guess_format};
 pub use self::ledger::{DeliveryFailure, Ledger, Revision};
 pub use self::notifier::{Change, Notification, Notifier};
-use crate::cells::rank::ranked;
 use crate::problems::ProblemId;
 
 /// The ends of the silences, by problem.
@@ -42,9 +41,4 @@ impl FromIterator<(ProblemId, UnixMillis)> for Silences {
     fn from_iter<I: IntoIterator<Item = (ProblemId, UnixMillis)>>(silences: I) -> Self {
         Self(silences.into_iter().collect())
     }
-}
-
-/// The node that sends for a destination of `site`, among the live nodes that may have its URL.
-pub fn sender(site: &CellName, live: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
-    ranked(site, live).first().copied()
 }

@@ -13,13 +13,14 @@ use wattle_contracts::record::{
 use wattle_contracts::secret;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::alerts::guess_format;
+use wattle_mesh_core::health::list;
 use wattle_mesh_core::problems::ProblemId;
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{AlertsReply, ChangeReply, DestinationInfo, ProblemsReply, WebhookUrl};
 use zeroize::Zeroizing;
 
 use super::NodeArgs;
-use super::output::{changed, counted, notes, print, print_json, rfc3339, table};
+use super::output::{changed, counted, notes, print, print_json, rfc3339, shown, table};
 use super::store::moment::Moment;
 
 #[derive(Subcommand)]
@@ -161,7 +162,17 @@ impl Ls {
             table(["NAME", "FORMAT", "SITE", "SENDER", "STATE"], &rows)
         };
         for DestinationInfo { name, delivery, .. } in &reply.destinations {
-            if let Some(delivery) = delivery.as_ref().filter(|it| !it.excluded.is_empty()) {
+            let Some(delivery) = delivery else { continue };
+            if !delivery.firing.is_empty() {
+                text.push_str(&format!("\nfiring at {name}: {}\n", shown(&list(&delivery.firing))));
+            }
+            if let Some(error) = &delivery.save_error {
+                text.push_str(&format!(
+                    "\nthis node can't save what {name} was told, so its restart may repeat or lose alerts: {}\n",
+                    shown(error)
+                ));
+            }
+            if !delivery.excluded.is_empty() {
                 text.push_str(&format!(
                     "\nthese nodes only claim to be at this site, and can't send to {name}: {}; run: wattle site \
                      confirm cell={}\n",
@@ -218,16 +229,19 @@ fn first_line_of_input() -> Result<Zeroizing<String>> {
 }
 
 fn row(destination: &DestinationInfo, reply: &AlertsReply) -> [String; 5] {
-    let DestinationInfo { name, format, site_name, delivery, .. } = destination;
+    let DestinationInfo { name, format, site_name, abandoned, delivery, .. } = destination;
     let sender = delivery.as_ref().and_then(|delivery| delivery.sender);
     let state = match delivery {
+        _ if *abandoned => {
+            "its site is closed or has no machine: remove it, and add it again".into()
+        }
         None => format!("known only at {site_name}"),
         Some(_) if sender.is_none() => "no live node can send to it".into(),
         Some(delivery) => {
             let waiting = counted(delivery.waiting as u64, "notification");
             match &delivery.error {
                 Some(error) => format!("failing, {waiting} waiting: {error}"),
-                None => format!("{} firing, {waiting} waiting", delivery.firing),
+                None => format!("{} firing, {waiting} waiting", delivery.firing.len()),
             }
         }
     };

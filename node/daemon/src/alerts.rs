@@ -12,19 +12,20 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use wattle_contracts::id::{LocalName, NodeId};
+use wattle_contracts::id::{CellName, LocalName, NodeId};
 use wattle_contracts::record::{AlertDestination, AlertSilence};
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::alerts::{self, Silences};
+use wattle_mesh_core::alerts::Silences;
 use wattle_mesh_net::{Mesh, RecordSnapshot, WallClock};
-use wattle_node_api::{AlertsReply, DeliveryInfo, DestinationInfo};
+use wattle_node_api::{AlertsReply, DeliveryInfo, DestinationInfo, NodesReply};
 use wattle_node_base::change_error::ChangeError;
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 use self::channel::Channel;
 pub(crate) use self::sender::run;
-use self::webhook::Webhook;
+use self::webhook::{Webhook, WebhookError};
+use crate::api::describe_nodes;
 use crate::secrets::Secrets;
 
 /// The destinations and silences of the mesh, and the channels to those of this node's site.
@@ -73,11 +74,10 @@ impl Alerts {
     }
 
     /// The destinations that are known not to get their alerts, each with the time of the first failed request.
-    pub(crate) fn failing(&self) -> BTreeMap<LocalName, Option<UnixMillis>> {
+    pub(crate) fn failing(&self, nodes: &NodesReply) -> BTreeMap<LocalName, Option<UnixMillis>> {
         let mut failing = BTreeMap::new();
-        let desired = self.state.desired();
         for (name, destination) in &self.declared().destinations {
-            if desired.closed_sites().contains(&destination.site) {
+            if is_abandoned(&destination.site, nodes) {
                 failing.insert(name.clone(), None);
             }
         }
@@ -86,7 +86,7 @@ impl Alerts {
         for channel in self.channels() {
             let since = channel.lock().ledger.failure().map(|failure| failure.since);
             let has_no_sender = !mesh.view().alive().any(|node| channel.admits(mesh, node.id));
-            if since.is_some() || has_no_sender {
+            if since.is_some() || has_no_sender || channel.lock().lacks_url {
                 failing.insert(channel.name.clone(), since);
             }
         }
@@ -101,26 +101,37 @@ impl Alerts {
         let neighbours = || view.nodes.values().filter(|node| node.cell == site);
 
         let delivery = |channel: &Arc<Channel>| {
-            let sender = alerts::sender(&site, self.live_holders(mesh, channel));
+            let sender = self.senders(mesh, channel).first().copied();
             let excluded = neighbours().map(|node| node.id).filter(|id| !channel.admits(mesh, *id));
             let excluded = excluded.collect();
             let copy = channel.lock();
             DeliveryInfo {
                 sender,
-                firing: copy.ledger.notifier().firing().count(),
+                firing: copy
+                    .ledger
+                    .notifier()
+                    .firing()
+                    .map(|it| it.problem.id.to_string())
+                    .collect(),
                 waiting: copy.ledger.notifier().waiting(),
-                error: copy.ledger.failure().map(|failure| failure.why.clone()),
+                error: match copy.ledger.failure() {
+                    Some(failure) => Some(failure.why.clone()),
+                    None => copy.lacks_url.then(|| WebhookError::NoUrl.to_string()),
+                },
+                save_error: copy.save_error.clone(),
                 excluded,
             }
         };
         let declared = self.declared();
         let channels = self.channels();
         let desired = self.state.desired();
+        let nodes = describe_nodes(&self.state);
         let info = |(name, destination): (&LocalName, &AlertDestination)| DestinationInfo {
             name: name.clone(),
             format: destination.format.to_string(),
             site: destination.site.clone(),
             site_name: desired.site_titles().of(&destination.site).to_string(),
+            abandoned: nodes.as_ref().is_some_and(|nodes| is_abandoned(&destination.site, nodes)),
             delivery: channels.iter().find(|channel| channel.name == *name).map(delivery),
         };
 
@@ -176,13 +187,15 @@ impl Alerts {
         }
     }
 
-    /// The live nodes that can send to `channel`.
-    fn live_holders(&self, mesh: &Mesh, channel: &Channel) -> Vec<NodeId> {
+    /// The live nodes that can send to `channel`, in the order of their turns.
+    fn senders(&self, mesh: &Mesh, channel: &Channel) -> Vec<NodeId> {
         let view = mesh.view();
-        let near = view.alive().filter(|node| node.cell == channel.destination.site);
-        near.map(|node| node.id)
+        let site = &channel.destination.site;
+        let near = view.alive().filter(|node| node.cell == *site).map(|node| node.id);
+        let holders: Vec<NodeId> = near
             .filter(|node| self.state.reads_0_4(*node) && channel.admits(mesh, *node))
-            .collect()
+            .collect();
+        channel.lock().ledger.senders(site, holders)
     }
 
     fn with_known<T>(&self, read: impl FnOnce(&Known) -> T) -> T {
@@ -220,6 +233,12 @@ impl Alerts {
         known.declared = Arc::new(declared);
         known.records = Arc::downgrade(records);
     }
+}
+
+/// Whether `site` is closed, or all its machines were revoked or moved. A leaf does not know those of other sites.
+fn is_abandoned(site: &CellName, nodes: &NodesReply) -> bool {
+    nodes.closed_sites.contains(site)
+        || (!nodes.partial && nodes.nodes.iter().all(|node| node.cell != *site))
 }
 
 /// The error for a name that no destination has.

@@ -97,7 +97,8 @@ async fn alertmanager_gets_one_start_and_one_end_although_it_was_down_and_the_se
     server.restart().await;
     passed_on(SILENT, &["firing"]).await;
 
-    delivery(&office, "alertmanager", |it| it["firing"] == 1 && it["waiting"] == 0).await;
+    delivery(&office, "alertmanager", |it| it["firing"] == json!([SILENT]) && it["waiting"] == 0)
+        .await;
     office.restart().await;
     till.restart().await;
     passed_on(SILENT, &["firing", "resolved"]).await;
@@ -134,10 +135,10 @@ async fn another_node_takes_over_and_a_chat_hears_of_each_incident_once() {
 
     till.kill();
     told(SILENT, &["CRITICAL"]).await;
-    let state = delivery(&offices[0], "chat", |it| it["firing"] == 1).await;
+    let state = delivery(&offices[0], "chat", |it| it["firing"] == json!([SILENT])).await;
     offices.sort_by_key(|node| state["sender"] != node.id());
     let [mut sender, other] = offices;
-    delivery(&other, "chat", |it| it["firing"] == 1).await;
+    delivery(&other, "chat", |it| it["firing"] == json!([SILENT])).await;
 
     sender.kill();
     till.restart().await;
@@ -151,6 +152,63 @@ async fn another_node_takes_over_and_a_chat_hears_of_each_incident_once() {
     told("alerts-failing/slow", &["WARNING"]).await;
     assert_eq!(delivery(&other, "chat", |_| true).await["sender"], sender.id());
     assert!(!till.data().join("alerts").exists());
+}
+
+#[tokio::test]
+async fn the_turn_moves_when_requests_keep_failing_and_when_each_node_waits_for_the_other() {
+    let mesh = TestMesh::new().await;
+    let receiver = Receiver::start().await;
+    let mut offices = Up::start_all([at_site(&mesh, "a", "hq"), at_site(&mesh, "b", "hq")]).await;
+    let mut till = at_site(&mesh, "till", "north").start().await;
+    meet(&[&offices[0], &offices[1], &till], PATIENCE).await;
+    offices[0].verb(["alert", "add", &receiver.url(), "--format", "slack"]).await.ok();
+    let state = delivery(&offices[0], "slack", |it| it["sender"].is_string()).await;
+    offices.sort_by_key(|node| state["sender"] != node.id());
+    let [first, mut second] = offices;
+
+    receiver.set_down(true);
+    till.kill();
+    delivery(&first, "slack", |it| it["sender"] == second.id() && it["waiting"] == 1).await;
+    receiver.set_down(false);
+    delivery(&first, "slack", |it| it["firing"] == json!([SILENT])).await;
+    let listed = first.verb(["alert", "ls"]).await.ok();
+    assert!(listed.contains("firing at slack: site-silent/north"), "{listed}");
+
+    // The second node gives way, and crashes before the first has heard of that.
+    second.kill();
+    let file = fs::read_dir(second.data().join("alerts")).unwrap().flatten();
+    let file = file.map(|entry| entry.path()).max().unwrap();
+    let mut copy: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    copy["ledger"]["passed_over"] = json!([first.id(), second.id()]);
+    copy["ledger"]["revision"][second.id()] = json!(1000);
+    fs::write(&file, copy.to_string()).unwrap();
+    second.restart().await;
+
+    till.restart().await;
+    delivery(&first, "slack", |it| it["firing"] == json!([])).await;
+    let bodies = receiver.bodies();
+    let lines = bodies.iter().flat_map(|body| body["text"].as_str().unwrap().lines());
+    let headings = lines.filter(|line| line.contains(SILENT)).map(|line| line.split(':').next());
+    assert!(headings.flatten().eq(["CRITICAL", "RESOLVED"]), "{bodies:#?}");
+}
+
+#[tokio::test]
+async fn a_ledger_that_cannot_be_saved_is_reported_and_saved_later() {
+    let mesh = TestMesh::new().await;
+    let receiver = Receiver::start().await;
+    let office = mesh.node("office").start().await;
+    let folder = office.data().join("alerts");
+    fs::write(&folder, "a file in the place of the folder").unwrap();
+
+    // The first refresh fails, which changes the ledger.
+    receiver.set_down(true);
+    office.verb(["alert", "add", &receiver.url(), "--format", "alertmanager"]).await.ok();
+    delivery(&office, "alertmanager", |it| it["save_error"].is_string()).await;
+    assert!(office.verb(["alert", "ls"]).await.ok().contains("this node can't save"));
+
+    fs::remove_file(&folder).unwrap();
+    delivery(&office, "alertmanager", |it| it["save_error"].is_null()).await;
+    assert!(has_text(&folder, "responded with 503"));
 }
 
 #[tokio::test]
@@ -196,6 +254,25 @@ async fn a_url_is_never_shown_and_a_later_machine_gets_it_from_a_neighbour() {
         holds(left == 0, left)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_webhook_whose_site_has_lost_its_last_machine_is_a_problem() {
+    let mesh = TestMesh::new().await;
+    let receiver = Receiver::start().await;
+    let office = at_site(&mesh, "office", "hq").start().await;
+    let mut old = at_site(&mesh, "old", "annex").start().await;
+    meet(&[&office, &old], PATIENCE).await;
+    old.verb(["alert", "add", &receiver.url(), "--format", "slack"]).await.ok();
+    delivery(&office, "slack", Value::is_null).await;
+    office.verb(["status", "--check"]).await.ok();
+
+    old.kill();
+    let key = mesh.key().to_str().unwrap();
+    let said = office.verb(["access", "revoke", old.id(), "--key", key, "--yes"]).await.ok();
+    assert!(said.contains("may have the URL of the webhook `slack`"), "{said}");
+    lists(&office, "alerts-failing/slack").await;
+    assert!(office.verb(["alert", "ls"]).await.ok().contains("has no machine: remove it"));
 }
 
 /// Whether any file at or below `path`, such as a log or a database, has `text`.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::trust::UnixMillis;
 
 use super::{Notifier, Silences};
+use crate::cells::rank::ranked;
 use crate::problems::{Survey, Tracker};
 use crate::time::Time;
 
@@ -18,6 +19,11 @@ const MAX_SENDERS: usize = 64;
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(60);
 
+/// The time for which the requests of one sender may fail, since the cause may be its own cable or firewall. The turns grow
+/// with the outage, because each handover restarts the holds of problems.
+const MIN_FAILING_TURN: Duration = Duration::from_secs(60);
+const MAX_FAILING_TURN: Duration = Duration::from_secs(3600);
+
 /// The state of one destination.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Ledger {
@@ -25,8 +31,19 @@ pub struct Ledger {
     tracker: Tracker,
     notifier: Notifier,
     failure: Option<DeliveryFailure>,
+    /// The nodes that have lost their turn, the latest last.
+    #[serde(default)]
+    passed_over: Vec<NodeId>,
     #[serde(skip)]
-    retry: Option<(Time, Duration)>,
+    retry: Option<Retry>,
+}
+
+/// The failed requests of the present sender.
+#[derive(Debug, Clone, Copy)]
+struct Retry {
+    first: Time,
+    last: Time,
+    delay: Duration,
 }
 
 /// A version vector: the number of changes that each sender has made to a ledger.
@@ -78,6 +95,24 @@ impl Ledger {
         self.failure.as_ref()
     }
 
+    /// The `live` nodes of `site` that may have the URL, in the order of their turns. The first one sends.
+    pub fn senders(&self, site: &CellName, live: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+        let mut order = ranked(site, live);
+        order.sort_by_key(|node| self.passed_over.iter().position(|other| other == node));
+        order
+    }
+
+    /// Moves `node` behind all other senders.
+    pub fn pass_over(&mut self, me: NodeId, node: NodeId) {
+        if self.passed_over.last() == Some(&node) {
+            return;
+        }
+        self.passed_over.retain(|other| *other != node);
+        self.passed_over.push(node);
+        self.passed_over.drain(..self.passed_over.len().saturating_sub(MAX_SENDERS));
+        self.revision.advance(me);
+    }
+
     /// Prepares for a time as the sender. Its holds are from an earlier one.
     pub fn take_over(&mut self) {
         self.tracker.restart_holds();
@@ -101,7 +136,7 @@ impl Ledger {
 
     /// Whether a request may be made, after the failures so far.
     pub fn may_send(&self, now: Time) -> bool {
-        self.retry.is_none_or(|(failed, delay)| now.since(failed) >= delay)
+        self.retry.is_none_or(|retry| now.since(retry.last) >= retry.delay)
     }
 
     /// Notes that the webhook has accepted the next notification.
@@ -121,10 +156,16 @@ impl Ledger {
 
     /// Notes that a request has failed.
     pub fn failed(&mut self, me: NodeId, (now, wall): (Time, UnixMillis), why: String) {
-        let delay = self.retry.map_or(FIRST_RETRY, |(_, delay)| (2 * delay).min(MAX_RETRY));
-        self.retry = Some((now, delay));
+        let first = self.retry.map_or(now, |retry| retry.first);
+        let delay = self.retry.map_or(FIRST_RETRY, |retry| (2 * retry.delay).min(MAX_RETRY));
+        self.retry = Some(Retry { first, last: now, delay });
 
         let since = self.failure.as_ref().map_or(wall, |failure| failure.since);
+        let outage = Duration::from_millis(wall.0.saturating_sub(since.0));
+        if now.since(first) >= (outage / 2).clamp(MIN_FAILING_TURN, MAX_FAILING_TURN) {
+            self.pass_over(me, me);
+        }
+
         let failure = Some(DeliveryFailure { since, why });
         if self.failure != failure {
             self.failure = failure;

@@ -17,6 +17,9 @@ use crate::time::Time;
 const GROUP_QUIET: Duration = Duration::from_secs(3);
 const MAX_GROUP_WAIT: Duration = Duration::from_secs(20);
 
+/// The time over which the silence of metered sites is noticed if they fail together: the longest interval of keep-alives.
+const WAVE_TIME: Duration = Duration::from_secs(55);
+
 /// The numbers of notifications, and of the changes in them, at which the queue is full.
 const MAX_QUEUED: usize = 256;
 const MAX_QUEUED_CHANGES: usize = 8192;
@@ -39,6 +42,10 @@ impl Change {
         let (Self::Started(incident) | Self::Worsened(incident) | Self::Ended(incident)) = self;
         incident
     }
+
+    fn is_metered_start(&self) -> bool {
+        matches!(self, Self::Started(incident) if incident.problem.is_metered)
+    }
 }
 
 /// The changes that one request carries.
@@ -55,6 +62,16 @@ pub struct Notifier {
     queue: VecDeque<Notification>,
     #[serde(skip)]
     group: Option<Group>,
+    #[serde(skip)]
+    wave: Option<Wave>,
+}
+
+/// The metered sites that are found silent one after the other.
+#[derive(Debug, Clone, Copy)]
+struct Wave {
+    begun: Time,
+    /// Whether a notification has one of them.
+    is_told: bool,
 }
 
 /// The changes that are being collected.
@@ -76,7 +93,8 @@ impl Notifier {
         tracker: &Tracker,
         silences: &Silences,
     ) -> bool {
-        let changes = self.changes(wall, tracker, silences);
+        let mut changes = self.changes(wall, tracker, silences);
+        self.hold_wave(now, &mut changes);
         if changes.is_empty() {
             self.group = None;
             return false;
@@ -95,6 +113,9 @@ impl Notifier {
         }
 
         self.group = None;
+        if let Some(wave) = &mut self.wave {
+            wave.is_told |= changes.iter().any(Change::is_metered_start);
+        }
         self.queue.push_back(Notification { changes });
         true
     }
@@ -130,6 +151,19 @@ impl Notifier {
     pub(super) fn merge(&mut self, other: &Self) {
         for (id, incident) in &other.delivered {
             self.delivered.entry(id.clone()).or_insert_with(|| incident.clone());
+        }
+    }
+
+    /// Leaves the starts of metered sites out of `changes` while more may follow. One site alone is not delayed.
+    fn hold_wave(&mut self, now: Time, changes: &mut Vec<Change>) {
+        let count = changes.iter().filter(|change| change.is_metered_start()).count();
+        if count == 0 {
+            self.wave.take_if(|wave| now.since(wave.begun) >= WAVE_TIME);
+            return;
+        }
+        let wave = self.wave.get_or_insert(Wave { begun: now, is_told: false });
+        if now.since(wave.begun) < WAVE_TIME && (count > 1 || wave.is_told) {
+            changes.retain(|change| !change.is_metered_start());
         }
     }
 

@@ -108,6 +108,8 @@ pub struct DestinationInfo {
     pub site: CellName,
     /// The name of that site for people.
     pub site_name: String,
+    /// Whether that site is closed or has no machine, so that nobody sends.
+    pub abandoned: bool,
     /// Its state, which only the nodes that can send to it know.
     pub delivery: Option<DeliveryInfo>,
 }
@@ -117,12 +119,14 @@ pub struct DestinationInfo {
 pub struct DeliveryInfo {
     /// The node that sends now.
     pub sender: Option<NodeId>,
-    /// The number of problems whose start it has been told, but not their end.
-    pub firing: usize,
+    /// The ids of the problems whose start it has been told, but not their end.
+    pub firing: Vec<String>,
     /// The number of notifications that wait.
     pub waiting: usize,
     /// The reason why the last request has failed.
     pub error: Option<String>,
+    /// The reason why the responding node can't save this state.
+    pub save_error: Option<String>,
     /// The nodes that only claim to be at its site, and so don't get its URL.
     pub excluded: Vec<NodeId>,
 }

@@ -5,7 +5,9 @@ use wattle_contracts::id::{CellName, LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::{App, ProviderSpec};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::rights::RESERVED_LABEL_PREFIX;
-use wattle_node_api::{AppsReply, Client, NodesReply, ProviderInfo, SecretInfo, SecretsReply};
+use wattle_node_api::{
+    AlertsReply, AppsReply, Client, NodesReply, ProviderInfo, SecretInfo, SecretsReply,
+};
 
 use super::preview::{ExposedSecret, Preview};
 use super::stores::Holdings;
@@ -57,6 +59,18 @@ impl Preview {
         };
         self.secrets = secrets.secrets.iter().filter(is_exposed).map(exposed).collect();
 
+        // An older node has no webhooks.
+        let alerts = client.get::<AlertsReply>("/v1/alerts").await.ok();
+        let site = labels.map(CellName::of);
+        for webhook in alerts.iter().flat_map(|alerts| &alerts.destinations) {
+            if site.as_ref().is_none_or(|site| *site == webhook.site) {
+                self.advice.push(format!(
+                    "it may have the URL of the webhook `{0}`: if it was stolen, replace that in the other tool, then run \
+                     wattle alert rm {0}, and wattle alert add URL",
+                    webhook.name
+                ));
+            }
+        }
         if secrets.partial {
             self.advice.push("only a central site can list the secrets of other sites".into());
         }

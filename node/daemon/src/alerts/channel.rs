@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{CellName, Digest, LocalName, NodeId};
 use wattle_contracts::record::{AlertDestination, SealedKey, Secret};
-use wattle_mesh_core::alerts::{Formatter, Ledger};
+use wattle_mesh_core::alerts::{Formatter, Ledger, Revision};
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_api::WebhookUrl;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
@@ -28,9 +28,12 @@ pub(crate) struct Channel {
     pub(super) removed: CancellationToken,
     pub(super) file: PathBuf,
     copy: Mutex<LocalCopy>,
-    /// Held during a save, so that an older state never overwrites a newer one.
-    saving: tokio::sync::Mutex<()>,
+    /// The state on disk. It is locked during a save, so that an older state never overwrites a newer one.
+    saved: tokio::sync::Mutex<Stamp>,
 }
+
+/// The revision of a [`LocalCopy`], and whether it has a key.
+type Stamp = (Revision, bool);
 
 /// This node's state for one destination.
 #[derive(Default, Serialize, Deserialize)]
@@ -38,9 +41,21 @@ pub(crate) struct LocalCopy {
     pub(crate) ledger: Ledger,
     /// The key of the URL, if this node has come later than the destination, and has got it from a neighbour.
     pub(super) key: Option<SealedKey>,
-    /// Whether this node is the sender. Only then does it change the ledger itself.
+    /// Whether this node is the sender. Only then does it add incidents and notifications to the ledger.
     #[serde(skip)]
     pub(super) is_sending: bool,
+    /// Whether it can't open the URL, and no neighbour has handed over its key.
+    #[serde(skip)]
+    pub(super) lacks_url: bool,
+    /// The reason why the last save has failed.
+    #[serde(skip)]
+    pub(super) save_error: Option<String>,
+}
+
+impl LocalCopy {
+    fn stamp(&self) -> Stamp {
+        (self.ledger.revision().clone(), self.key.is_some())
+    }
 }
 
 impl Channel {
@@ -52,14 +67,15 @@ impl Channel {
             let warn = |error: &serde_json::Error| tracing::warn!(%name, %error, "can't read the ledger of a webhook, so alerts may be repeated");
             serde_json::from_slice(&bytes).inspect_err(warn).ok()
         });
+        let copy: LocalCopy = copy.unwrap_or_default();
         Self {
             name,
             destination,
             id,
             removed: CancellationToken::new(),
             file,
-            copy: Mutex::new(copy.unwrap_or_default()),
-            saving: tokio::sync::Mutex::default(),
+            saved: tokio::sync::Mutex::new(copy.stamp()),
+            copy: Mutex::new(copy),
         }
     }
 
@@ -105,26 +121,39 @@ impl Channel {
         })
     }
 
-    /// Writes the copy to disk. A failure stops nothing: the alert about a full disk must still be sent.
+    /// Writes the copy to disk, if that has another. A failure stops nothing, since the alert about a full disk must still
+    /// be sent, and the next call tries again.
     pub(super) async fn save(&self) {
-        let _one_by_one = self.saving.lock().await;
-        if self.removed.is_cancelled() {
-            return;
-        }
-        let bytes = serde_json::to_vec(&*self.lock());
+        let mut saved = self.saved.lock().await;
+        let (stamp, bytes) = {
+            let copy = self.lock();
+            let stamp = copy.stamp();
+            if stamp == *saved || self.removed.is_cancelled() {
+                return;
+            }
+            (stamp, serde_json::to_vec(&*copy))
+        };
         let file = self.file.clone();
         let write = move || -> Result<()> {
             file.parent().map(make_private_folder).transpose()?;
             replace_file(&file, &bytes?)
         };
-        if let Ok(Err(error)) = spawn_blocking(write).await {
-            tracing::warn!(name = %self.name, "can't save the ledger of a webhook: {error:#}");
+        let written = spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+
+        let mut copy = self.lock();
+        match &written {
+            Ok(()) => *saved = stamp,
+            Err(error) if copy.save_error.is_none() => {
+                tracing::warn!(name = %self.name, "can't save the ledger of a webhook: {error:#}");
+            }
+            Err(_) => {}
         }
+        copy.save_error = written.err().map(|error| error.root_cause().to_string());
     }
 
     /// Deletes the copy on disk.
     pub(super) async fn delete(&self) {
-        let _one_by_one = self.saving.lock().await;
+        let _one_by_one = self.saved.lock().await;
         // There is none if nothing was ever sent.
         _ = tokio::fs::remove_file(&self.file).await;
     }

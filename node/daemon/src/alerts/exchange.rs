@@ -32,8 +32,8 @@ pub(super) struct Exchange {
 /// The neighbour's response.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
-    /// It has saved the caller's ledger, or had it already.
-    Saved,
+    /// It has taken the caller's ledger, or had it already.
+    Taken,
     /// Its own ledger has changes that the caller's lacks.
     Ahead(String),
     /// It is still the sender.
@@ -126,7 +126,7 @@ async fn take(channel: &Channel, offered: Ledger) -> Result<Response, CallError>
             return Ok(Response::Sending);
         }
         if offered.revision() == copy.ledger.revision() {
-            return Ok(Response::Saved);
+            return Ok(Response::Taken);
         }
         if !offered.revision().covers(copy.ledger.revision()) {
             return serde_json::to_string(&copy.ledger).map(Response::Ahead).map_err(internal);
@@ -134,7 +134,7 @@ async fn take(channel: &Channel, offered: Ledger) -> Result<Response, CallError>
         copy.ledger.follow(offered);
     }
     channel.save().await;
-    Ok(Response::Saved)
+    Ok(Response::Taken)
 }
 
 fn internal(error: impl ToString) -> CallError {

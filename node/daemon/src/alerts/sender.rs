@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::alerts::{REFRESH_INTERVAL, Revision, sender};
+use wattle_mesh_core::alerts::{REFRESH_INTERVAL, Revision};
 use wattle_mesh_core::problems::ProblemId;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, WallClock};
@@ -36,6 +36,12 @@ const HANDOVER_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The longest delay before another exchange with a neighbour that has failed one.
 const MAX_EXCHANGE_DELAY: Duration = Duration::from_secs(60);
+
+/// Interval at which the next node in line asks the sender whether it sends. It is longer for those behind it.
+const WATCH_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Number of such questions in a row that a sender may leave unconfirmed, before it loses its turn.
+const MAX_UNCONFIRMED: u32 = 3;
 
 /// Interval between two refreshes without alerts, which only show whether the webhook would get one.
 const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
@@ -94,16 +100,22 @@ struct Sender {
     webhook: Option<Webhook>,
     /// The time since which it is this node's turn.
     turn_since: Option<Instant>,
-    /// The revision that each live neighbour has saved.
+    /// The revision that each live neighbour has taken.
     copied: BTreeMap<NodeId, Revision>,
     /// The neighbours whose last exchange has failed, each with the time of that and the delay before the next.
     failed: BTreeMap<NodeId, (Instant, Duration)>,
     /// The neighbours that still send, each with the time at which it first said so.
     rivals: BTreeMap<NodeId, Instant>,
-    /// The revision on this node's disk.
-    saved: Revision,
+    watch: Option<SenderWatch>,
     refreshed: Option<Instant>,
     asked_for_key: Option<Instant>,
+}
+
+/// The questions to another node whose turn it is.
+struct SenderWatch {
+    node: NodeId,
+    asked: Instant,
+    unconfirmed: u32,
 }
 
 impl Sender {
@@ -113,7 +125,6 @@ impl Sender {
         mesh: Mesh,
         channel: Arc<Channel>,
     ) -> Self {
-        let saved = channel.lock().ledger.revision().clone();
         Self {
             alerts,
             problems,
@@ -124,7 +135,7 @@ impl Sender {
             copied: BTreeMap::new(),
             failed: BTreeMap::new(),
             rivals: BTreeMap::new(),
-            saved,
+            watch: None,
             refreshed: None,
             asked_for_key: None,
         }
@@ -133,6 +144,7 @@ impl Sender {
     async fn run(mut self, stop: CancellationToken) {
         while !self.channel.removed.is_cancelled() {
             self.step().await;
+            self.channel.save().await;
 
             let paused = Instant::now();
             if stop.run_until_cancelled(sleep(STEP_INTERVAL)).await.is_none() {
@@ -148,17 +160,22 @@ impl Sender {
 
     async fn step(&mut self) {
         let me = self.mesh.node_id();
-        let mut holders = self.alerts.live_holders(&self.mesh, &self.channel);
-        let is_my_turn = sender(&self.channel.destination.site, holders.clone()) == Some(me);
-        let is_holder = holders.contains(&me);
+        let mut holders = self.alerts.senders(&self.mesh, &self.channel);
+        let place = holders.iter().position(|node| *node == me);
         holders.retain(|node| *node != me);
-        if is_holder {
+        if place.is_some() {
             self.obtain_key(&holders).await;
         }
-        if !is_my_turn || self.alerts.state.stopping().is_cancelled() || self.may_miss_holder() {
+        let watch = self.watch.take();
+        if place != Some(0) || self.alerts.state.stopping().is_cancelled() || self.may_miss_holder()
+        {
             self.failed.clear();
             self.rivals.clear();
-            return self.resign();
+            self.resign();
+            if let (Some(place @ 1..), Some(sender)) = (place, holders.first()) {
+                self.watch = Some(self.watch_sender(*sender, place, watch).await);
+            }
+            return;
         }
 
         // A neighbour that has been away may have sent meanwhile, so its ledger comes before any decision.
@@ -177,15 +194,53 @@ impl Sender {
         }
     }
 
+    /// Continues the `known` watch of `sender`, from this `place` in the line.
+    ///
+    /// A live node may lack the destination, or take the turn for another's because it has missed a copy of the ledger. The
+    /// exchange mends the latter.
+    async fn watch_sender(
+        &self,
+        sender: NodeId,
+        place: usize,
+        known: Option<SenderWatch>,
+    ) -> SenderWatch {
+        let new = |unconfirmed| SenderWatch { node: sender, asked: Instant::now(), unconfirmed };
+        let watch = known.filter(|watch| watch.node == sender).unwrap_or_else(|| new(0));
+        let interval = WATCH_INTERVAL.saturating_mul(place.try_into().unwrap_or(u32::MAX));
+        if watch.asked.elapsed() < interval {
+            return watch;
+        }
+
+        let request = Exchange::offer(&self.channel, &self.channel.lock().ledger);
+        match NodeClient::new(&self.mesh).call(sender, &request, EXCHANGE_TIMEOUT).await {
+            Ok(Response::Sending) => return new(0),
+            Ok(Response::Ahead(ledger)) => _ = self.absorb(&ledger),
+            _ => {}
+        }
+        let unconfirmed = watch.unconfirmed + 1;
+        if unconfirmed < MAX_UNCONFIRMED {
+            return new(unconfirmed);
+        }
+
+        let name = &self.channel.name;
+        tracing::warn!(%name, node = %sender.short(), "a node does not send the alerts of a webhook, and loses its turn");
+        self.channel.lock().ledger.pass_over(self.mesh.node_id(), sender);
+        new(0)
+    }
+
     async fn obtain_key(&mut self, holders: &[NodeId]) {
         let is_due = self.asked_for_key.is_none_or(|at| at.elapsed() >= KEY_INTERVAL);
         if self.webhook.is_some() || !is_due {
             return;
         }
         self.asked_for_key = Some(Instant::now());
-        if matches!(self.channel.url(&self.alerts.keys), Err(WebhookError::NoUrl)) {
+        let lacks_url = || matches!(self.channel.url(&self.alerts.keys), Err(WebhookError::NoUrl));
+        if lacks_url() {
             self.alerts.fetch_key(&self.channel, holders.to_vec()).await;
         }
+        // A chat gets no request while all is well, so no failure would tell.
+        let is_lacking = lacks_url();
+        self.channel.lock().lacks_url = is_lacking;
     }
 
     /// Whether this node has only just started, and has not met a neighbour that may have been sending.
@@ -270,7 +325,7 @@ impl Sender {
                 }
 
                 match response {
-                    Ok(Response::Saved) => _ = self.copied.insert(node, revision.clone()),
+                    Ok(Response::Taken) => _ = self.copied.insert(node, revision.clone()),
                     Ok(Response::Ahead(ledger)) if self.absorb(&ledger) => may_go_on = false,
                     Ok(Response::Sending) if rival_since.elapsed() < HANDOVER_PATIENCE => {
                         self.resign();
@@ -284,11 +339,7 @@ impl Sender {
             }
         }
 
-        let revision = self.channel.lock().ledger.revision().clone();
-        if revision != self.saved {
-            self.channel.save().await;
-            self.saved = revision;
-        }
+        self.channel.save().await;
         may_go_on
     }
 

@@ -96,6 +96,22 @@ fn three_hundred_sites_that_fall_silent_within_seconds_give_one_notification() {
 }
 
 #[test]
+fn metered_sites_that_are_missed_over_fifty_seconds_give_one_notification_or_two() {
+    for (count, expected) in [(300, &[300][..]), (5, &[1, 4]), (1, &[1])] {
+        let mut office = Office::default();
+        for second in 0..150 {
+            let is_missed = |shop: u64| shop * 50 / count <= second;
+            let mut facts = shops((0..count).map(|shop| if is_missed(shop) { Down } else { Up }));
+            facts.nodes.values_mut().for_each(|node| node.is_metered = true);
+            office.run(1, &facts);
+            assert!(count > 5 || second < 25 || !office.received.is_empty());
+        }
+        let sizes: Vec<usize> = office.received.iter().map(|one| one.changes.len()).collect();
+        assert_eq!(sizes, expected);
+    }
+}
+
+#[test]
 fn a_line_that_flaps_all_day_gives_few_notifications() {
     for minutes in [1, 4, 15] {
         let mut office = Office::default();
@@ -231,6 +247,37 @@ fn a_node_that_was_cut_off_neither_reports_all_sites_nor_drops_what_waits() {
         office.run(120, &shops([Up; 3]));
         assert_eq!(office.told(), BTreeMap::from([(SILENT.to_owned(), "se".to_owned())]));
     }
+}
+
+#[test]
+fn a_sender_whose_requests_fail_for_a_minute_gives_way_until_the_others_have_had_their_turn() {
+    let site = "hq".parse().unwrap();
+    let all = || (0..3).map(|number| node(1000 + number));
+    let mut office = Office { is_webhook_down: true, ..Office::default() };
+    let ranked = office.ledger.senders(&site, all());
+
+    let mut minutes = Vec::new();
+    for expected in ranked.iter().cycle().take(8) {
+        assert_eq!(office.ledger.senders(&site, all())[0], *expected);
+        office.hand_over(all().position(|node| node == *expected).unwrap());
+        let begun = office.second;
+        while office.ledger.senders(&site, all())[0] == *expected {
+            office.run(1, &shops([Down]));
+        }
+        minutes.push((office.second - begun) / 60);
+    }
+    assert!(
+        minutes[0] == 1 && minutes[1] <= 2 && minutes.is_sorted() && minutes[5] > 10,
+        "{minutes:?}"
+    );
+
+    // The one that gets through keeps the turn, and nothing is lost or repeated.
+    office.is_webhook_down = false;
+    office.hand_over(all().position(|node| node == ranked[2]).unwrap());
+    office.run(600, &shops([Up]));
+    assert_eq!(office.ledger.senders(&site, all())[0], ranked[2]);
+    assert_eq!(office.ledger.senders(&site, [ranked[1]]), [ranked[1]]);
+    assert_eq!(office.told_of(SILENT), "se");
 }
 
 #[derive(Debug, Clone)]
