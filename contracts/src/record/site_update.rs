@@ -237,6 +237,9 @@ pub struct PilotVerdict {
     /// The number of times that the version has [returned](super::Probation::returns) there.
     #[serde(default, skip_serializing_if = "super::probation::is_zero")]
     pub returns: u32,
+    /// Whether the site is no pilot, and reports only because its failure may stop the rollout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_other_site: bool,
 }
 
 impl PilotVerdicts {

@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::AddAssign;
 use std::time::Duration;
 
-use wattle_contracts::id::AppName;
-use wattle_contracts::record::{Handler, HandlerKey};
+use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::record::{ComponentHandlers, Handler, HandlerKey};
 
+use crate::desired_state::DesiredState;
 use crate::time::Time;
 pub use labels::{announce, take};
 
@@ -123,10 +124,21 @@ impl Outcomes {
         }
     }
 
-    /// Forgets the handlers that are not among those that run `here`.
-    pub fn retain(&mut self, here: &BTreeSet<(AppName, HandlerKey)>) {
+    /// Forgets all handlers except those that the components which are `running` here have in `desired`.
+    pub fn retain<'a>(
+        &mut self,
+        desired: &DesiredState,
+        running: impl IntoIterator<Item = &'a ComponentId>,
+    ) {
+        let mut here = BTreeMap::<&AppName, BTreeSet<HandlerKey>>::new();
+        for id in running {
+            let Some(app) = desired.app(&id.app) else { continue };
+            let handlers = ComponentHandlers::of(app, &id.name);
+            here.entry(&id.app).or_default().extend(handlers.all().iter().map(Handler::key));
+        }
+
         self.apps.retain(|app, handlers| {
-            handlers.retain(|key, _| here.contains(&(app.clone(), *key)));
+            handlers.retain(|key, _| here.get(app).is_some_and(|keys| keys.contains(key)));
             !handlers.is_empty()
         });
     }
@@ -170,7 +182,7 @@ impl HandlerOutcomes {
         self.total
     }
 
-    /// Its last calls, up to a few hundred.
+    /// Its last calls, up to a few hundred, since it last recovered from failing.
     pub fn recent(&self) -> Tally {
         self.recent
     }
@@ -210,6 +222,10 @@ impl HandlerOutcomes {
         self.streak.take_if(|streak| streak.is_over(now));
         if sample.failures <= sample.successes {
             self.streak.take_if(|streak| !streak.is_reported(now));
+            // The failures of an outage or of an earlier version must not excuse those of the next.
+            if self.has_just_failed() {
+                self.recent = sample;
+            }
             self.streak.iter_mut().for_each(|streak| streak.is_recovering = true);
             return;
         }

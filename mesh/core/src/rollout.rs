@@ -37,6 +37,7 @@ mod kept;
 mod kept_values;
 mod other_versions;
 mod outcome;
+mod overview;
 mod pilot_run;
 mod pilots;
 mod plan;
@@ -68,13 +69,11 @@ pub use in_force::{InForce, SiteVersions, StartupCheck, before, needs_trial, on_
 use kept::Shelf;
 pub use kept::{KeptVersions, MAX_KEPT_VERSIONS};
 pub use outcome::{LATE_AFTER, Outcome, RolloutProgress, in_words};
+pub use overview::{SitesOverview, SitesPhase, UnitStatus};
 pub use plan::UpdateRequest;
 pub use probation::{PROBATION_TIME, SECOND_TRIAL_DELAY, Workload};
 pub use probe::{ProbeError, ProbeRequest, StartupProbe};
-pub use report::{
-    LackingValues, LostValues, SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode,
-    UnitStatus,
-};
+pub use report::{LackingValues, LostValues, SiteReport, SiteUpdate, UnitNode};
 use site::SiteTrial;
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};

@@ -94,15 +94,13 @@ impl OutcomeSampler {
     }
 
     fn name_handlers(&self, desired: &DesiredState, outcomes: &mut Outcomes) {
-        let mut here = BTreeSet::new();
-        for actor in self.running.actors() {
+        let actors = self.running.actors();
+        for actor in &actors {
             let id = actor.id();
             let Some(app) = desired.app(&id.app) else { continue };
-            let handlers = ComponentHandlers::of(app, &id.name);
-            here.extend(handlers.all().iter().map(|handler| (id.app.clone(), handler.key())));
-            actor.set_handlers(handlers);
+            actor.set_handlers(ComponentHandlers::of(app, &id.name));
         }
-        outcomes.retain(&here);
+        outcomes.retain(desired, actors.iter().map(|actor| actor.id()));
     }
 
     fn lock(&self) -> MutexGuard<'_, Samples> {

@@ -25,6 +25,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
 use wattle_node_stores::ProviderAccess;
 
+pub(crate) use self::health::second_trial;
 pub(crate) use self::parts::serving;
 pub use self::survival::SurvivalError;
 use crate::apps::Replicas;
@@ -114,6 +115,8 @@ impl SnapshotSources {
             Some((app.name.clone(), site_findings(updates, (&*view, &*records), (app, at))?))
         };
         let at_sites: BTreeMap<_, _> = apps.iter().filter_map(at_sites).collect();
+        let is_retried = |app: &&App| updates.with(|rollouts| rollouts.is_on_second_trial(app));
+        let retried: BTreeSet<_> = apps.iter().filter(is_retried).map(|app| &app.name).collect();
         let served = (!view.across_gap.is_empty()).then(|| bundles.served_sites(false).ok());
         let exchanges: Vec<_> =
             served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
@@ -134,7 +137,8 @@ impl SnapshotSources {
                 Some(findings) => {
                     findings.get(&(site.label.to_owned(), site.name.to_owned())).cloned()
                 }
-                None => health::failed_update(&desired.update(app)?.outcome),
+                None => health::failed_update(&desired.update(app)?.outcome)
+                    .or_else(|| retried.contains(app).then(|| second_trial().shared())),
             },
             replicas: &|id, spec| replicas.scaled(id, spec).replicas,
         })

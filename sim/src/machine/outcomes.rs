@@ -1,9 +1,6 @@
 //! Collects the outcomes of a node's real components, and announces the handlers that fail. Stubs have none.
 
-use std::collections::BTreeSet;
-
 use wattle_contracts::id::Labels;
-use wattle_contracts::record::ComponentHandlers;
 use wattle_mesh_core::outcomes::{self, Outcomes, SAMPLE_INTERVAL, Tally};
 use wattle_mesh_core::time::Time;
 use wattle_runtime::HandlerCalls;
@@ -30,13 +27,7 @@ impl Machine {
         self.outcomes.due.take_if(|due| *due <= cx.now);
         self.take_outcomes(cx.now);
 
-        let mut here = BTreeSet::new();
-        for id in self.scheduler.replicas.serving.keys() {
-            let Some(app) = self.desired.app(&id.app) else { continue };
-            let handlers = ComponentHandlers::of(app, &id.name);
-            here.extend(handlers.all().iter().map(|handler| (id.app.clone(), handler.key())));
-        }
-        self.outcomes.outcomes.retain(&here);
+        self.outcomes.outcomes.retain(&self.desired, self.scheduler.replicas.serving.keys());
 
         let mut labels = Labels::new();
         outcomes::announce(&mut labels, &self.outcomes.outcomes.failing(cx.now));

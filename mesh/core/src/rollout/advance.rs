@@ -196,10 +196,10 @@ impl Rollouts {
             self.wake(now.plus(CHECK_INTERVAL));
         }
         // Without a limit of the app's own, the default one covers only the calls that can't be compared.
-        let is_compared = trial.is_compared
+        let is_compared = trial.judging.is_compared
             && update.policy.max_errors_percent.is_none()
             && update.previous.components.contains_key(name);
-        let health = match (health, &trial.comparison) {
+        let health = match (health, &trial.judging.comparison) {
             (Health::Running { .. }, Some(comparison)) if is_compared => {
                 let added = comparison.of_added_handlers();
                 Health::Running { calls: added.calls(), failures: added.failures }
@@ -208,7 +208,7 @@ impl Rollouts {
         };
         let why = match trial.judge(now, name, &health, &update.policy) {
             Ok(at) => {
-                let at = if is_running { at.max(trial.undecided_until) } else { at };
+                let at = if is_running { at.max(trial.judging.undecided_until) } else { at };
                 if is_running {
                     trial.obstacles.remove(name);
                 }

@@ -41,8 +41,11 @@ impl Rollouts {
                 let (policy, canaries) = (policy.clone(), BTreeMap::new());
                 return Some(Update { policy, deadline, is_paused, canaries, ..update.clone() });
             }
-            // Nodes that missed the update still need its probe and the previous version.
-            Some((update, Outcome::Done)) if is_same && policy.probe.is_some() => {
+            // Nodes that missed the update still need its probe and the previous version, and so does the judging of its
+            // handlers, which a pipeline's repeated deployment must not end.
+            Some((update, Outcome::Done))
+                if is_same && (policy.probe.is_some() || *policy == update.policy) =>
+            {
                 return Some(Update { policy: policy.clone(), ..update.clone() });
             }
             Some((update, outcome)) if outcome != Outcome::Done => {

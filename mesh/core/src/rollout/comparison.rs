@@ -97,7 +97,7 @@ impl Comparison {
         let known: BTreeMap<_, _> = outcomes.of(app).collect();
         let compared = |(_, handler): (_, Handler)| {
             let key = handler.key();
-            let known = known.get(&handler.key());
+            let known = known.get(&key);
             let has_failed = known.is_some_and(|it| it.has_just_failed());
             let compared = Compared {
                 handler,
@@ -244,7 +244,7 @@ impl Comparison {
         for one in self.handlers.values_mut() {
             let ended = std::mem::take(&mut one.evidence);
             if std::mem::take(&mut one.has_worked) {
-                one.before = ended.tally;
+                one.before = ended.record();
             }
         }
     }

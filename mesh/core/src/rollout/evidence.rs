@@ -11,6 +11,9 @@ const MIN_FAILURES: u64 = 3;
 /// Number of failures of the previous version that show that it fails too.
 const MIN_SHARED_FAILURES: u64 = 2;
 
+/// Number of samples in a row whose failures are an outage, and so excuse none of another version.
+const OUTAGE_SAMPLES: u64 = 3;
+
 /// The percentage of calls that may fail, unless the app sets a limit.
 pub(super) const DEFAULT_TOLERANCE: u8 = 25;
 
@@ -23,6 +26,10 @@ pub(super) struct Evidence {
     pub(super) tally: Tally,
     /// The latest sample with any calls.
     latest: Tally,
+    /// The calls since the last outage.
+    record: Tally,
+    /// The number of the last samples in which most calls failed.
+    failed_samples: u64,
     /// The number of successes since the last failure.
     unbroken: u64,
     /// The times of the first and the last failure.
@@ -37,6 +44,16 @@ impl Evidence {
 
         self.tally += sample;
         self.latest = sample;
+        self.record += sample;
+        self.failed_samples = if sample.failures > sample.successes {
+            self.failed_samples.saturating_add(1)
+        } else {
+            0
+        };
+        if self.failed_samples >= OUTAGE_SAMPLES {
+            self.record = Tally::default();
+        }
+
         if sample.failures == 0 {
             self.unbroken = self.unbroken.saturating_add(sample.successes);
         } else {
@@ -45,16 +62,22 @@ impl Evidence {
         }
     }
 
+    /// The calls with which the next version is compared.
+    pub(super) fn record(&self) -> Tally {
+        self.record
+    }
+
     /// Whether it still fails more than `tolerance` percent of its calls, however few they are.
     fn is_suspect(&self, tolerance: u8) -> bool {
         exceeds(self.tally, tolerance) && exceeds(self.latest, tolerance)
     }
 
     /// Whether it fails too often for a handler that had the record `before`. Twice the failures that this record would
-    /// give are taken for chance.
+    /// give are taken for chance, but at most half of the calls that would succeed are added.
     pub(super) fn is_worse_than(&self, before: Tally, tolerance: u8) -> bool {
-        let expected = self.tally.calls().saturating_mul(before.failures);
-        let by_chance = expected.saturating_mul(2).div_ceil(before.calls().max(1));
+        let excused =
+            before.failures.saturating_add(before.failures.min(before.successes.div_ceil(2)));
+        let by_chance = self.tally.calls().saturating_mul(excused).div_ceil(before.calls().max(1));
         self.is_suspect(tolerance) && self.tally.failures >= by_chance.saturating_add(MIN_FAILURES)
     }
 

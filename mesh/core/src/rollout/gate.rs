@@ -18,7 +18,8 @@ pub(super) enum SiteGate {
     Waiting(BTreeSet<RolloutUnit>),
     /// Only the pilots, because it has failed at this one, for this reason.
     Closed(RolloutUnit, String),
-    /// No further unit, because it has failed in these, which are enough sites of a hardened mesh.
+    /// No further unit, because it has failed in these. In a hardened mesh they are enough sites; in any other, it has
+    /// regressed there.
     Halted(BTreeSet<RolloutUnit>),
 }
 
@@ -53,14 +54,17 @@ impl SiteGate {
     }
 
     fn of_failures(verdicts: &Verdicts, reports: &[Report<'_>]) -> Option<Self> {
-        let rights = verdicts.rights.as_ref()?;
-        let needed = rights.hardening()?.stop_after.max(1) as usize;
-
-        let failed = || {
-            reports.iter().filter(|it| {
-                it.verdict.failure.is_some() && !rights.is_expelled(rights.present(it.node))
-            })
+        let rights = verdicts.rights.as_deref();
+        let is_expelled = |node| rights.is_some_and(|it| it.is_expelled(it.present(node)));
+        let failed =
+            || reports.iter().filter(|it| it.verdict.failure.is_some() && !is_expelled(it.node));
+        let Some((rights, hardening)) = rights.and_then(|it| Some((it, it.hardening()?))) else {
+            let regressed = failed().filter(|it| it.verdict.is_of_other_site);
+            let units: BTreeSet<_> = regressed.map(|it| it.unit.clone()).collect();
+            return (!units.is_empty()).then_some(Self::Halted(units));
         };
+
+        let needed = hardening.stop_after.max(1) as usize;
         let sites: BTreeSet<_> = failed().filter_map(|it| rights.site_of(it.node)).collect();
         let units: BTreeSet<_> = failed().map(|it| it.unit.clone()).collect();
         (sites.len().min(units.len()) >= needed).then_some(Self::Halted(units))
@@ -77,6 +81,7 @@ impl SiteGate {
         };
         let reports: Vec<(RolloutUnit, &PilotVerdict)> = reports
             .iter()
+            .filter(|it| !it.verdict.is_of_other_site)
             .filter(|it| {
                 planned.contains(&it.unit) || verdicts.may_select(&update.policy.first, it.node)
             })

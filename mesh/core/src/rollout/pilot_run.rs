@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, NodeId};
 use wattle_contracts::quantity::format_millis;
-use wattle_contracts::record::{Update, UpdatePolicy, UpdateVerdict};
+use wattle_contracts::record::{Probation, Update, UpdatePolicy, UpdateVerdict};
 use wattle_contracts::trust::UnixMillis;
 
 use super::site::SiteTrial;
@@ -37,7 +37,7 @@ impl Rollouts {
             // A version that returns after a rollback begins again.
             own.since = None;
             own.successes = 0;
-            trial.unrecorded = 0;
+            trial.judging.unrecorded = 0;
             verdict.is_piloted = false;
             return false;
         }
@@ -48,8 +48,8 @@ impl Rollouts {
         // A start in the future is from a wrong clock.
         let since = own.since.map_or(wall, |since| since.min(wall));
         own.since = Some(since);
-        trial.unrecorded =
-            trial.unrecorded.saturating_add(successes.try_into().unwrap_or(u32::MAX));
+        trial.judging.unrecorded =
+            trial.judging.unrecorded.saturating_add(successes.try_into().unwrap_or(u32::MAX));
 
         let others = || {
             let all = self.since_last_return(&app.name, update);
@@ -58,18 +58,20 @@ impl Rollouts {
         let recorded = others().map(|one| one.successes).fold(own.successes, u32::saturating_add);
         let lacking = policy.pilot_successes.saturating_sub(recorded);
         let step = policy.pilot_successes.div_ceil(RECORDED_STEPS).min(lacking);
-        let has_successes = trial.unrecorded >= lacking;
-        if lacking > 0 && trial.unrecorded >= step {
-            own.successes = own.successes.saturating_add(std::mem::take(&mut trial.unrecorded));
+        let has_successes = trial.judging.unrecorded >= lacking;
+        if lacking > 0 && trial.judging.unrecorded >= step {
+            own.successes =
+                own.successes.saturating_add(std::mem::take(&mut trial.judging.unrecorded));
         }
 
         let first = others().filter_map(|one| one.since).fold(since, UnixMillis::min);
         let left = Duration::from_millis(first.plus(policy.pilot_time()).0.saturating_sub(wall.0));
-        verdict.is_piloted = has_successes && left.is_zero() && trial.undecided_until <= now;
+        verdict.is_piloted =
+            has_successes && left.is_zero() && trial.judging.undecided_until <= now;
         if !left.is_zero() {
             self.wake(now.plus(left.min(CLOCK_CHECK_INTERVAL)));
-        } else if now < trial.undecided_until {
-            self.wake(trial.undecided_until);
+        } else if now < trial.judging.undecided_until {
+            self.wake(trial.judging.undecided_until);
         }
         !verdict.is_piloted
     }
@@ -99,4 +101,51 @@ pub(super) fn describe(policy: &UpdatePolicy) -> Option<String> {
         count => Some(format!("with {count} successes")),
     };
     time.into_iter().chain(successes).reduce(|time, successes| format!("{time} and {successes}"))
+}
+
+/// The part of that requirement which the findings of `all` nodes of a pilot meet at `wall`, to follow its description.
+pub(super) fn progress(
+    policy: &UpdatePolicy,
+    all: &[&Probation],
+    wall: UnixMillis,
+) -> Option<String> {
+    let returns = all.iter().map(|one| one.returns).max()?;
+    let current = || all.iter().filter(move |one| one.returns == returns);
+    let percent = |done: u64, of: u64| (done.saturating_mul(100) / of.max(1)).min(100);
+
+    let since = current().filter_map(|one| one.since).min()?;
+    let time = policy
+        .pilot_time_millis
+        .map(|millis| format!("{}% of the time", percent(wall.0.saturating_sub(since.0), millis)));
+    let recorded: u64 = current().map(|one| u64::from(one.successes)).sum();
+    let successes = (policy.pilot_successes > 0)
+        .then(|| format!("{}% of the successes", percent(recorded, policy.pilot_successes.into())));
+    let done: Vec<String> = time.into_iter().chain(successes).collect();
+    (!done.is_empty()).then(|| format!(" (so far {})", done.join(" and ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pilots_progress_counts_only_what_came_after_the_last_return() {
+        let policy = UpdatePolicy {
+            pilot_time_millis: Some(1000),
+            pilot_successes: 50,
+            ..UpdatePolicy::default()
+        };
+        let node = |returns, since, successes| Probation {
+            returns,
+            since: Some(UnixMillis(since)),
+            successes,
+            ..Probation::default()
+        };
+        let all = [&node(0, 0, 45), &node(1, 700, 5), &node(1, 600, 15)];
+        assert_eq!(
+            progress(&policy, &all, UnixMillis(850)).unwrap(),
+            " (so far 25% of the time and 40% of the successes)"
+        );
+        assert_eq!(progress(&policy, &[], UnixMillis(850)), None);
+    }
 }

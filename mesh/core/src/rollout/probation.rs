@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, Labels, LocalName};
 use wattle_contracts::record::{
-    Doubt, Probation, ProviderSpec, Update, UpdateFailure, UpdateVerdict,
+    App, Doubt, Probation, ProviderSpec, Update, UpdateFailure, UpdateVerdict,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -19,7 +19,7 @@ use super::{Declared, Outcome, Rollouts, is_idle, needs_trial};
 use crate::outcomes::Outcomes;
 use crate::time::Time;
 
-/// Time after the end of an update from which no handler is judged. It covers weekly timers.
+/// Time after the end of an update from which no handler is judged. It covers weekly timers, and each second trial adds as much.
 pub const PROBATION_TIME: Duration = Duration::from_secs(8 * 24 * 3600);
 
 /// Time after a provisional rollback from which the new version gets its second trial, if the previous one succeeds.
@@ -55,10 +55,37 @@ pub struct Workload<'a> {
     pub older_nodes: &'a [Labels],
 }
 
+/// The state of the judging of one update by its outcomes, on one node.
+#[derive(Debug, Default)]
+pub(super) struct Judging {
+    /// The outcomes of the handlers in both versions.
+    pub(super) comparison: Option<Comparison>,
+    /// Whether those take the place of the default limit for errors.
+    pub(super) is_compared: bool,
+    /// Whether they may still roll the version back.
+    pub(super) is_judged: bool,
+    /// Whether further calls may change the verdict.
+    pub(super) needs_outcomes: bool,
+    /// The time until which no component counts as healthy, because calls are awaited.
+    pub(super) undecided_until: Time,
+    /// The doubt of the provisional failure that stood at the last step.
+    pub(super) doubt: Option<Doubt>,
+    /// The successes at a pilot that the verdict lacks.
+    pub(super) unrecorded: u32,
+}
+
 impl Rollouts {
     /// Whether new outcomes of `app` may change this node's verdict.
     pub fn needs_outcomes(&self, app: &AppName) -> bool {
-        self.trials.get(app).is_some_and(|trial| trial.needs_outcomes)
+        self.trials.get(app).is_some_and(|trial| trial.judging.needs_outcomes)
+    }
+
+    /// Whether the update of `app`, which has no sites, is in a second trial that it has not passed yet.
+    pub fn is_on_second_trial(&self, app: &App) -> bool {
+        app.update.as_deref().is_some_and(|update| {
+            let all = self.probation_of(&app.name, update);
+            !all.retried.is_subset(&all.passed)
+        })
     }
 
     /// Reads the outcomes since the last step, before the components are judged.
@@ -87,10 +114,12 @@ impl Rollouts {
         }
 
         let calls = (&app.name, work.outcomes);
-        let comparison =
-            trial.comparison.get_or_insert_with(|| Comparison::new(now, update, work.outcomes));
+        let comparison = trial
+            .judging
+            .comparison
+            .get_or_insert_with(|| Comparison::new(now, update, work.outcomes));
         let successes = comparison.observe(now, phase, calls);
-        if let Some(former) = std::mem::replace(&mut trial.doubt, doubt)
+        if let Some(former) = std::mem::replace(&mut trial.judging.doubt, doubt)
             && former.returns < all.returns
             && all.second_trial != Some(all.returns)
         {
@@ -102,12 +131,14 @@ impl Rollouts {
 
         let shared_failures = (all.returns as usize).saturating_sub(all.retried.len());
         let is_open = !comparison.is_empty() && shared_failures < MAX_SHARED_FAILURES;
-        let end = self.start_of(declared).unwrap_or(wall).plus(PROBATION_TIME);
-        trial.is_compared = is_comparable(declared, work.older_nodes) && !is_idle(verdict);
-        trial.is_judged = trial.is_compared && is_open && outcome.failure().is_none() && wall < end;
+        let trials = u32::try_from(all.retried.len().min(MAX_SECOND_TRIALS) + 1).unwrap_or(1);
+        let end = self.start_of(declared).unwrap_or(wall).plus(PROBATION_TIME * trials);
+        trial.judging.is_compared = is_comparable(declared, work.older_nodes) && !is_idle(verdict);
+        trial.judging.is_judged =
+            trial.judging.is_compared && is_open && outcome.failure().is_none() && wall < end;
         if outcome == Outcome::Done && !all.retried.is_subset(&all.passed) {
             // The other sites may wait for a handler that is hardly ever called.
-            if trial.is_judged {
+            if trial.judging.is_judged {
                 self.wake(now.plus(Duration::from_millis(end.0.saturating_sub(wall.0))));
             } else {
                 verdict.probation.passed.extend(&all.retried);
@@ -117,11 +148,11 @@ impl Rollouts {
         let is_pilot = site.map_or(!update.pilots.is_empty(), SiteTrial::is_pilot);
         let patience = if is_pilot { Duration::MAX } else { PATIENCE };
         let patience = patience.min(update.policy.time() / PILOT_PATIENCE_DIVISOR);
-        trial.undecided_until =
-            if trial.is_judged { comparison.undecided_until(patience) } else { Time::ZERO };
+        trial.judging.undecided_until =
+            if trial.judging.is_judged { comparison.undecided_until(patience) } else { Time::ZERO };
 
         let is_piloting = self.run_pilot((now, wall), declared, (trial, successes), verdict);
-        trial.needs_outcomes = trial.is_judged || doubt.is_some() || is_piloting;
+        trial.judging.needs_outcomes = trial.judging.is_judged || doubt.is_some() || is_piloting;
     }
 
     /// Adds what the outcomes show to `verdict`.
@@ -139,12 +170,12 @@ impl Rollouts {
             verdict.probation.second_trial = all.second_trial;
         }
 
-        let Some(comparison) = &trial.comparison else { return };
+        let Some(comparison) = &trial.judging.comparison else { return };
         match self.outcome(&declared.app.name, declared.update).failure() {
             Some(failure) => {
                 self.weigh((now, wall), declared.update, (failure, comparison), (&all, verdict))
             }
-            None if trial.is_judged && verdict.failure.is_none() => {
+            None if trial.judging.is_judged && verdict.failure.is_none() => {
                 verdict.probation.passed.extend(comparison.passed());
                 let Some((at, handler, calls)) = comparison.regression() else { return };
                 if now < at {
@@ -173,7 +204,9 @@ impl Rollouts {
         (all, verdict): (&Probation, &mut UpdateVerdict),
     ) {
         let Some(doubt) = failure.doubt else { return };
-        let own = verdict.failure.as_ref().filter(|own| own.node == self.me && own.doubt.is_some());
+        let present = |node| self.verdicts.rights.as_ref().map_or(node, |it| it.present(node));
+        let own = verdict.failure.as_ref();
+        let own = own.filter(|own| present(own.node) == present(self.me) && own.doubt.is_some());
         let own = own.cloned();
         let handler = own.as_ref().and_then(|own| own.doubt).unwrap_or(doubt).handler;
         let experiment = comparison.experiment(handler);

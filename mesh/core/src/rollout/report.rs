@@ -1,4 +1,4 @@
-//! The state of an update with sites, for operators: at one site, and over all of them.
+//! The state of an update with sites, at each of them, for operators.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,22 +7,20 @@ use wattle_contracts::id::{
     CellName, ComponentId, ConfigName, LabelCondition as _, Labels, LocalName, NodeId,
 };
 use wattle_contracts::record::{
-    App, Hlc, RolloutUnit, SitePlan, SiteVersion, TrialSubject, Update, Window,
+    App, Hlc, Probation, RolloutUnit, SitePlan, SiteVersion, TrialSubject, Update, Window,
 };
 use wattle_contracts::trust::UnixMillis;
 
 use super::Rollouts;
 use super::gate::SiteGate;
 use super::kept::version_id;
+use super::overview::{SitesOverview, SitesPhase, UnitStatus};
 use super::pilot_run;
 use super::unit::{UnitVerdicts, can_run, is_host, site_label, unit_of};
 use super::window::NextSwitch;
 use crate::health::list;
 use crate::sites::{SiteSupply, ValueProblem, lacking_values};
 use crate::statement::Runs;
-
-/// Maximum number of sites that a summary names.
-const MAX_NAMED: usize = 3;
 
 /// The state of the newest version in one unit, worst first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +45,7 @@ pub enum SiteUpdate {
     AwaitsWindow(NextSwitch),
     /// It has failed at a pilot, so the unit does not take it.
     Withheld,
-    /// It has failed at too many other sites, so the unit does not take it.
+    /// It has failed at other sites that stop the rollout, so the unit does not take it.
     Halted,
     /// The unit waits until the pilots have proven it.
     AwaitsPilots,
@@ -146,7 +144,7 @@ impl fmt::Display for SiteUpdate {
             Self::Unseen => "has not seen the update yet",
             Self::AwaitsWindow(next) => return write!(f, "{next}"),
             Self::Withheld => "skips the update, which has failed at a pilot",
-            Self::Halted => "skips the update, which has failed at too many sites",
+            Self::Halted => "skips the update, which has failed at other sites",
             Self::AwaitsPilots => "waits for the pilots",
             Self::Excluded => "keeps its version, because the update is confined to other sites",
             Self::Done => "updated",
@@ -169,68 +167,6 @@ pub struct UnitNode<'a> {
     pub runs: &'a Runs,
     /// The time of the last contact, if it is not alive and that is known.
     pub last_contact: Option<UnixMillis>,
-}
-
-/// One unit in a [`SitesOverview`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnitStatus {
-    /// The unit.
-    pub unit: RolloutUnit,
-    /// The state of the newest version there.
-    pub update: SiteUpdate,
-    /// The number of its nodes that may run a component.
-    pub nodes: usize,
-    /// Whether any of those is alive.
-    pub is_reachable: bool,
-    /// Whether all of those are across an air gap.
-    pub is_offline: bool,
-    /// The time of the last contact, if it is unreachable and that is known.
-    pub last_contact: Option<UnixMillis>,
-    /// Whether the operator's last command was meant for it.
-    pub is_selected: bool,
-    /// Whether its live nodes announce all their replicas, and only the newest version.
-    pub serves: bool,
-    /// A failure of the newest version that one of its live nodes announces.
-    pub failure: Option<String>,
-    /// The values that the site runs in an earlier state than their current one, each with the revision of that state.
-    pub earlier_values: BTreeMap<ConfigName, UnixMillis>,
-}
-
-/// The state of an update over all units.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SitesPhase {
-    /// A reachable unit has yet to finish its trial.
-    Updating,
-    /// The selected units have finished, and the others wait for the operator.
-    Confined,
-    /// No unit is busy, and the update goes on when a maintenance window opens, or when the pilots have run it long enough.
-    Scheduled,
-    /// A pilot can't prove the version, or it has failed at one, or at too many other sites.
-    Blocked,
-    /// The version has failed wherever it was tried, and no unit runs it.
-    RolledBack,
-    /// All reachable units have finished, but some unit does not run the version, or has no nodes.
-    Partial,
-    /// Every unit runs the version.
-    Done,
-}
-
-/// The state of an update in each unit that has a node for a component.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SitesOverview {
-    /// The overall state.
-    pub phase: SitesPhase,
-    /// The units, by name.
-    pub units: Vec<UnitStatus>,
-    /// The components that no known node can run, each with the labels that it waits for.
-    pub unplaced: BTreeMap<LocalName, String>,
-    /// Whether a site that has yet to begin waits for its maintenance window.
-    pub has_window: bool,
-    gate: SiteGate,
-    /// The time and the successes that the app requires of a pilot, as text.
-    pilot_run: Option<String>,
-    /// The selector of `--only`, or else of the pilots, as text.
-    selector: String,
 }
 
 /// The update of an app with sites, as this node knows it.
@@ -293,6 +229,19 @@ impl SiteReport<'_> {
             units.entry(unit_of(self.app, self.label, labels)).or_default().push((node, labels));
         }
         units.iter().map(|(unit, hosts)| self.of_unit(unit, hosts)).min()
+    }
+
+    /// Whether a site with these nodes has the version back after a rollback, and a handler has yet to pass that trial.
+    pub fn is_on_second_trial<'n>(&self, nodes: impl IntoIterator<Item = &'n Labels>) -> bool {
+        let Some((_, plan)) = self.staged else { return false };
+        let hosts = nodes.into_iter().filter(|labels| is_host(self.app, labels));
+        let units: BTreeSet<_> =
+            hosts.map(|labels| unit_of(self.app, self.label, labels)).collect();
+        units.iter().any(|unit| {
+            let all = self.probations(unit, plan);
+            let mut retried = all.iter().flat_map(|one| &one.retried);
+            retried.any(|handler| all.iter().all(|one| !one.passed.contains(handler)))
+        })
     }
 
     /// The reason why the new values of the site `id` have failed with the version that it runs, if they have. That need
@@ -416,6 +365,20 @@ impl SiteReport<'_> {
         earlier.map(|(name, _)| (name.clone(), running.values.of(name))).collect()
     }
 
+    /// See [`UnitStatus::pilot_progress`].
+    fn pilot_progress(&self, unit: &RolloutUnit) -> Option<String> {
+        let is_awaited = matches!(&self.gate, SiteGate::Waiting(pending) if pending.contains(unit));
+        let (update, plan) = self.staged.filter(|_| is_awaited)?;
+        pilot_run::progress(&update.policy, &self.probations(unit, plan), self.now)
+    }
+
+    /// The findings of the nodes of `unit` about the handlers, in its last trial of the version.
+    fn probations(&self, unit: &RolloutUnit, plan: &SitePlan) -> Vec<&Probation> {
+        let verdicts = self.rollouts.verdicts.unit(&self.app.name, unit, plan.removed);
+        let trial = verdicts.last_trial(&self.id, plan.retries_at(unit));
+        verdicts.on(&trial.id).map(|(_, one, _)| &one.probation).collect()
+    }
+
     /// The values that any of `hosts` needs, and that `supply` lacks.
     fn lacking_at(
         &self,
@@ -513,6 +476,7 @@ impl SiteReport<'_> {
             serves,
             failure,
             earlier_values: self.earlier_values(&unit),
+            pilot_progress: self.pilot_progress(&unit),
             unit,
         }
     }
@@ -529,177 +493,4 @@ impl SiteReport<'_> {
         });
         lacking.map(|(name, _)| name).collect()
     }
-}
-
-impl SitesOverview {
-    /// The number of units that run the newest version.
-    pub fn done(&self) -> usize {
-        self.units.iter().filter(|one| one.update.runs()).count()
-    }
-
-    /// Whether the failures at sites that are no pilots keep the version from any unit.
-    pub fn is_halted(&self) -> bool {
-        self.units.iter().any(|one| one.update == SiteUpdate::Halted)
-    }
-
-    /// Describes the state for operators. The reasons of failures appear only `with_reasons`. `title` names a unit.
-    pub fn describe(&self, with_reasons: bool, title: &dyn Fn(&RolloutUnit) -> String) -> String {
-        let reason = |why: &str| if with_reasons { format!(": {why}") } else { String::new() };
-        let (done, all) = (self.done(), self.units.len());
-        let count = format!("{done} of {all} {}", if all == 1 { "site" } else { "sites" });
-        let mut parts = vec![match (self.phase, &self.gate) {
-            (SitesPhase::Done, _) => return "updated".into(),
-            (_, SiteGate::Closed(pilot, why)) => {
-                // A pilot's report to all sites may leave the reason out.
-                let own = self.units.iter().find(|one| one.unit == *pilot);
-                let why = own.and_then(|one| one.update.reason()).unwrap_or(why);
-                let head =
-                    if self.phase == SitesPhase::RolledBack { "rolled back" } else { "stopped" };
-                return format!(
-                    "{head} at the pilot {}, so no other site takes it{}",
-                    title(pilot),
-                    reason(why)
-                );
-            }
-            (_, SiteGate::Halted(failed)) if self.is_halted() => {
-                let sites = named(failed.iter().map(title).collect()).unwrap_or_default();
-                format!(
-                    "no further site takes it, because it has failed at {sites}; runs at {count}"
-                )
-            }
-            (SitesPhase::Updating, SiteGate::Waiting(_)) => {
-                format!("updating, the pilots first, {count}")
-            }
-            (SitesPhase::Updating, _) => format!("updating, {count}"),
-            (_, SiteGate::Waiting(pending)) => {
-                let absent = pending.iter().map(|pilot| {
-                    let status = self.units.iter().find(|one| one.unit == *pilot);
-                    let pilot = title(pilot);
-                    match status {
-                        None => format!("{pilot} has no node yet"),
-                        Some(one) if !one.is_reachable => format!("no contact with {pilot}"),
-                        Some(UnitStatus { update: SiteUpdate::AwaitsWindow(next), .. }) => {
-                            format!("{pilot} {next}")
-                        }
-                        Some(UnitStatus { update: SiteUpdate::LacksValues(_), .. }) => {
-                            format!("{pilot} lacks a value")
-                        }
-                        Some(one) => match self.pilot_run.as_ref().filter(|_| one.update.runs()) {
-                            Some(required) => format!("{pilot} has yet to run it {required}"),
-                            None => format!("{pilot} has not proven it"),
-                        },
-                    }
-                });
-                let absent = named(absent.collect()).unwrap_or_else(|| "there is none yet".into());
-                format!("the update waits for the pilots with {}: {absent}", self.selector)
-            }
-            (SitesPhase::Confined, _) => format!("confined to {}, {count}", self.selector),
-            (SitesPhase::RolledBack, _) => String::new(),
-            _ if all == 0 => String::new(),
-            _ => format!("runs at {count}"),
-        }];
-        let failed: Vec<_> =
-            self.units.iter().filter(|one| one.update.reason().is_some()).collect();
-        if let Some(first) = failed.first() {
-            let alike =
-                failed.iter().filter(|one| one.update.to_string() == first.update.to_string());
-            let sites = named(alike.map(|one| title(&one.unit)).collect()).unwrap_or_default();
-            let why = first.update.reason().map(reason).unwrap_or_default();
-            parts.push(format!("{} at {sites}{why}", first.update));
-        }
-        let silent = self.units.iter().filter(|one| {
-            !one.is_reachable && matches!(one.update, SiteUpdate::Unseen | SiteUpdate::Updating)
-        });
-        let (offline, silent): (Vec<_>, Vec<_>) = silent.partition(|one| one.is_offline);
-        let [offline, silent] =
-            [offline, silent].map(|all| named(all.iter().map(|one| title(&one.unit)).collect()));
-        parts.extend(offline.map(|sites| format!("no bundle from {sites} has reported on it yet")));
-        let is_named = matches!(self.gate, SiteGate::Waiting(_));
-        parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
-        parts.extend(self.describe_windows(title).filter(|_| !is_named));
-        parts.extend(self.describe_lacking(title));
-        let lost = self.units.iter().filter(|one| matches!(one.update, SiteUpdate::LostValues(_)));
-        let lost = named(lost.map(|one| title(&one.unit)).collect());
-        parts.extend(lost.map(|sites| format!("values are lost at {sites}")));
-        let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");
-        parts.extend(self.unplaced.iter().map(waits));
-        parts.retain(|part| !part.is_empty());
-        parts.join("; ")
-    }
-
-    /// Describes the units that wait for values, if there are any.
-    fn describe_lacking(&self, title: &dyn Fn(&RolloutUnit) -> String) -> Option<String> {
-        let lacking =
-            self.units.iter().filter(|one| matches!(one.update, SiteUpdate::LacksValues(_)));
-        match lacking.collect::<Vec<_>>().as_slice() {
-            [only] => Some(format!("{} {}", title(&only.unit), only.update)),
-            all => {
-                let sites = named(all.iter().map(|one| title(&one.unit)).collect())?;
-                Some(format!("{sites} wait for values"))
-            }
-        }
-    }
-
-    /// Describes the units that wait for their maintenance window, if there are any.
-    fn describe_windows(&self, title: &dyn Fn(&RolloutUnit) -> String) -> Option<String> {
-        let waiting =
-            self.units.iter().filter_map(|one| Some((one.update.next_switch()?, &one.unit)));
-        let waiting: Vec<_> = waiting.collect();
-        let (next, first) =
-            waiting.iter().min_by_key(|(next, _)| (!next.needs_attention(), next.at))?;
-        let first = title(first);
-        Some(match waiting.len() {
-            1 => format!("{first} {next}"),
-            count => format!("{count} wait for their maintenance window, of which {first} {next}"),
-        })
-    }
-
-    fn phase(&self, is_partial: bool) -> SitesPhase {
-        let any = |is_it: fn(&UnitStatus) -> bool| self.units.iter().any(is_it);
-        let is_busy = any(|one| {
-            one.is_reachable && matches!(one.update, SiteUpdate::Updating | SiteUpdate::Unseen)
-        });
-        let is_rolled_back = any(|one| matches!(one.update, SiteUpdate::RolledBack(_)))
-            && !any(|one| one.update.runs() || matches!(one.update, SiteUpdate::Stopped(_)));
-        let is_unknown = |pilot: &RolloutUnit| self.units.iter().all(|one| one.unit != *pilot);
-        let is_scheduled = any(|one| one.update.next_switch().is_some());
-        let has_run = self.pilot_run.is_some();
-        let is_on_schedule = |pilot: &RolloutUnit| {
-            self.units.iter().filter(|one| one.unit == *pilot).any(|one| {
-                one.update.next_switch().is_some()
-                    || (has_run && one.is_reachable && one.update.runs())
-            })
-        };
-        match &self.gate {
-            _ if is_busy => SitesPhase::Updating,
-            SiteGate::Waiting(pending) if is_partial && pending.iter().all(is_unknown) => {
-                if self.has_window || has_run {
-                    SitesPhase::Scheduled
-                } else {
-                    SitesPhase::Updating
-                }
-            }
-            SiteGate::Waiting(pending)
-                if (is_scheduled || !pending.is_empty()) && pending.iter().all(is_on_schedule) =>
-            {
-                SitesPhase::Scheduled
-            }
-            SiteGate::Open if is_scheduled => SitesPhase::Scheduled,
-            _ if is_rolled_back => SitesPhase::RolledBack,
-            SiteGate::Confined => SitesPhase::Confined,
-            _ if !any(|one| one.update != SiteUpdate::Done) && self.unplaced.is_empty() => {
-                SitesPhase::Done
-            }
-            SiteGate::Waiting(_) | SiteGate::Closed(..) => SitesPhase::Blocked,
-            SiteGate::Halted(_) if self.is_halted() => SitesPhase::Blocked,
-            SiteGate::Open | SiteGate::Halted(_) => SitesPhase::Partial,
-        }
-    }
-}
-
-/// The first few of `all`, and the number of the others.
-fn named(mut all: Vec<String>) -> Option<String> {
-    let more = all.split_off(all.len().min(MAX_NAMED)).len();
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    (!all.is_empty()).then(|| all.join(", ") + &more)
 }

@@ -280,14 +280,27 @@ impl SiteTrial {
             return self.pilot_verdict(rollouts, app);
         }
 
-        let report = rollouts.hardening().and_then(|_| self.pilot_verdict(rollouts, app))?;
+        let report = PilotVerdict { is_of_other_site: true, ..self.pilot_verdict(rollouts, app)? };
         if report.failure.is_some() {
+            let counts =
+                rollouts.hardening().is_some() || self.has_regressed(rollouts, app, &report);
             let report = PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report };
-            return self.announces_failure.then_some(report);
+            return (counts && self.announces_failure).then_some(report);
         }
-        // A failure that was withdrawn must not go on halting the update.
+        // A failure that was withdrawn must not go on halting the update. A node of 0.3 takes every report for a pilot's, and
+        // would wait for one that is not proven.
         let is_withdrawn = report.returns > 0 && self.target.subject != TrialSubject::Values;
-        is_withdrawn.then_some(PilotVerdict { is_proven: false, ..report })
+        is_withdrawn.then_some(PilotVerdict { is_proven: true, ..report })
+    }
+
+    /// Whether the failure in `report` is that of a handler which has succeeded in the previous version.
+    fn has_regressed(&self, rollouts: &Rollouts, app: &AppName, report: &PilotVerdict) -> bool {
+        if self.setback.is_some() {
+            // The unit has left the trial, and only the earlier report remembers it.
+            return stored(rollouts, app, report).is_some_and(|stored| stored.failure.is_some());
+        }
+        let outcome = self.app.update.as_deref().map(|update| rollouts.outcome(app, update));
+        outcome.as_ref().and_then(Outcome::failure).is_some_and(|failure| failure.is_from_outcomes)
     }
 
     /// The result of the trial, as a pilot reports it.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, LocalName, NodeId};
-use wattle_contracts::record::{App, ComponentSpec, Doubt, Update, UpdatePolicy};
+use wattle_contracts::record::{App, ComponentSpec, Update, UpdatePolicy};
 use wattle_contracts::trust::UnixMillis;
 
-use super::comparison::Comparison;
+use super::probation::Judging;
 use super::{Health, MIN_CALLS, MIN_CALLS_BY_DEFAULT, Outcome, START_PATIENCE, on_trial};
 use crate::time::Time;
 
@@ -48,20 +48,7 @@ pub(super) struct Trial {
     pub(super) is_watched: bool,
     /// Its outcome, once it has ended.
     pub(super) ended: Option<Outcome>,
-    /// The outcomes of the handlers in both versions.
-    pub(super) comparison: Option<Comparison>,
-    /// Whether those take the place of the default limit for errors.
-    pub(super) is_compared: bool,
-    /// Whether they may still roll the version back.
-    pub(super) is_judged: bool,
-    /// Whether further calls may change the verdict.
-    pub(super) needs_outcomes: bool,
-    /// The time until which no component counts as healthy, because calls are awaited.
-    pub(super) undecided_until: Time,
-    /// The doubt of the provisional failure that stood at the last step.
-    pub(super) doubt: Option<Doubt>,
-    /// The successes at a pilot that the verdict lacks.
-    pub(super) unrecorded: u32,
+    pub(super) judging: Judging,
     /// Its local expiry time, and the deadline from which that was computed.
     expires: Option<(Time, UnixMillis)>,
     /// Whether it was rolled back provisionally, so that the deadline in its record no longer applies.
@@ -101,13 +88,7 @@ impl Trial {
             is_bystander: false,
             is_watched: false,
             ended: None,
-            comparison: None,
-            is_compared: false,
-            is_judged: false,
-            needs_outcomes: false,
-            undecided_until: Time::ZERO,
-            doubt: None,
-            unrecorded: 0,
+            judging: Judging::default(),
             expires: None,
             has_returned: false,
             arrival: None,

@@ -22,7 +22,7 @@ pub struct SitesUpdateInfo {
     /// Whether a site that has yet to begin waits for its maintenance window.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_window: bool,
-    /// Whether the version is withheld because it has failed at too many sites of a hardened mesh.
+    /// Whether the version is withheld because it has failed at sites that are no pilots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub halted: bool,
     /// The components that no known node can run, each with the labels that it waits for.

@@ -178,7 +178,7 @@ open_enum! {
     SiteUpdateState {
         /// The site waits until the pilots have proven it.
         Waiting = "waiting",
-        /// It has failed at a pilot, or at too many other sites, so the site does not take it.
+        /// It has failed at a pilot, or at other sites that stop the rollout, so the site does not take it.
         Withheld = "withheld",
         /// The operator has confined it to other sites.
         Excluded = "excluded",

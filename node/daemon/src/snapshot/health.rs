@@ -176,6 +176,12 @@ pub(super) fn failed_update(outcome: &Outcome) -> Option<HealthFinding> {
     Some(finding.with_error(&failure.why).shared())
 }
 
+/// The warning about a version that is back after a rollback. It keeps the problem open until the verdict is known.
+pub(crate) fn second_trial() -> HealthFinding {
+    let text = "the new version was rolled back, and has not passed its second trial yet";
+    HealthFinding::new(FindingLevel::Warning, ProblemKind::UpdateFailed, text)
+}
+
 fn note(HealthFinding { level, text, error, .. }: &HealthFinding) -> HealthNote {
     HealthNote { text: text.clone(), error: error.clone(), is_remark: *level == FindingLevel::Info }
 }

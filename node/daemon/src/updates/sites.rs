@@ -17,7 +17,7 @@ use wattle_node_api::{
 };
 use wattle_node_base::updates::Updates;
 
-use crate::snapshot::of_closed_sites;
+use crate::snapshot::{of_closed_sites, second_trial};
 
 /// The nodes that an update of `app` concerns. A site whose nodes were all stopped is one without contact.
 pub(crate) fn nodes_of_update<'a>(view: &'a View, app: &App) -> Vec<&'a NodeView> {
@@ -123,8 +123,12 @@ pub(crate) fn site_findings(
         let mut findings = BTreeMap::new();
         for ((label, site), nodes) in sites {
             let state = report.at(nodes.iter().map(|node| (node.id, &node.about.labels)));
-            let Some(state) = state.filter(|state| *state != SiteUpdate::Done) else { continue };
+            let Some(state) = state else { continue };
+            let is_retried = matches!(state, SiteUpdate::Done | SiteUpdate::Updating)
+                && report.is_on_second_trial(nodes.iter().map(|node| &node.about.labels));
             let finding = match state.reason() {
+                _ if is_retried => second_trial(),
+                _ if state == SiteUpdate::Done => continue,
                 Some(why) => {
                     HealthFinding::new(FindingLevel::Warning, UpdateFailed, state.to_string())
                         .with_error(names.in_text(why))

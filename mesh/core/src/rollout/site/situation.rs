@@ -279,13 +279,12 @@ impl<'a> Situation<'a> {
         best.map(|(_, version)| version.clone())
     }
 
-    /// Whether a failure in the unit counts towards halting the update. Once enough have, further ones would only be traffic.
+    /// Whether a failure in the unit may count towards halting the update. Once enough have, further ones would only be traffic.
     fn counts_failure(&self) -> bool {
-        self.verdicts.hardening().is_some()
-            && self.staged.as_ref().is_some_and(|(_, _, gate)| match gate {
-                SiteGate::Halted(failed) => failed.contains(self.unit.unit()),
-                _ => true,
-            })
+        self.staged.as_ref().is_some_and(|(_, _, gate)| match gate {
+            SiteGate::Halted(failed) => failed.contains(self.unit.unit()),
+            _ => true,
+        })
     }
 
     fn is_pilot(&self) -> bool {

@@ -152,6 +152,57 @@ fn a_version_that_fails_half_of_its_calls_is_rolled_back() {
 }
 
 #[test]
+fn an_outage_that_has_ended_does_not_excuse_the_next_version() {
+    let mut trade = Trade { tills: 1..=1, ..Trade::new(1, LabelSelector::new(), (1, 1), 1.0) };
+    trade.outages.push(trade.now()..trade.now() + 150);
+    trade.sell(160);
+    trade.mesh.deploy(shop(2), ALL, 0);
+    trade.sell_until(30, |trade| trade.lost > 0 && trade.north() == [1, 1]);
+}
+
+#[test]
+fn an_outage_between_the_two_trials_does_not_excuse_the_second() {
+    let mut trade = Trade { tills: 1..=1, ..Trade::new(1, LabelSelector::new(), (1, 1), 1.0) };
+    trade.mesh.deploy(shop(2), ALL, 10);
+    trade.sell_until(60, |trade| trade.north() == [1, 1]);
+    trade.outages.push(trade.now() + 20..trade.now() + 590);
+    trade.sell_until(630, Trade::is_rolled_back_for_good);
+}
+
+#[test]
+fn a_regression_stops_the_rollout_without_a_pilot_and_an_outage_only_delays_it() {
+    for fault in [1.0, 0.0] {
+        let mut trade = Trade::new(1, LabelSelector::new(), (1, 1), fault);
+        trade.mesh.cut.insert("south");
+        trade.mesh.deploy(shop(2), ALL, 10);
+        if fault == 0.0 {
+            trade.outages.push(trade.now()..trade.now() + 60);
+        }
+        trade.sell_until(60, |trade| trade.north() == [1, 1]);
+        trade.mesh.run(5);
+        assert_eq!(trade.mesh.state("south"), SiteUpdate::Halted);
+
+        trade.sell(900);
+        trade.mesh.cut.clear();
+        trade.sell(30);
+        let has_tried = trade.mesh.nodes[3..5].iter().any(|node| node.tried.contains(&2));
+        assert_eq!(has_tried, fault == 0.0);
+    }
+}
+
+#[test]
+fn a_version_that_returns_late_is_still_judged_in_its_second_trial() {
+    let mut trade = Trade::new(1, LabelSelector::new(), (1, 1), 1.0);
+    trade.mesh.deploy(shop(2), ALL, 10);
+    trade.mesh.idle(PROBATION_TIME.as_secs() - 24 * HOUR);
+    trade.sell_until(60, |trade| trade.north() == [1, 1]);
+    trade.sell(20);
+    trade.mesh.idle(PROBATION_TIME.as_secs() - 24 * HOUR);
+    assert_eq!(trade.north(), [2, 2]);
+    trade.sell_until(60, Trade::is_rolled_back_for_good);
+}
+
+#[test]
 fn a_pilot_with_regular_calls_waits_for_them_and_no_other_site_gets_a_bad_version() {
     for (rate, tills) in
         [((1, 2), 1..=2), ((10, 1), 1..=2), (EACH_MINUTE, 1..=1), (EACH_MINUTE, 2..=2)]
