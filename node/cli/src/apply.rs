@@ -20,7 +20,7 @@ use wattle_node_api::{ApplyReply, Client};
 
 use self::backends::BackendWatch;
 pub(crate) use self::drops::{PlannedDrop, planned_drops};
-use self::first_calls::FirstCalls;
+use self::first_calls::{CallsVerdict, FirstCalls};
 use self::migrations::MigrationWatch;
 pub(crate) use self::migrations::refused_migrations;
 pub(crate) use self::signed_app::{SignedApp, as_declared};
@@ -112,7 +112,7 @@ pub(super) enum State {
     /// It is healthy on the first nodes, and the others wait (`--pause`, `--only`).
     Paused,
     /// It is declared, and nothing else is known (`--wait 0`), or it waits for its machines, a maintenance window or
-    /// the server of a backend.
+    /// the server of a backend, or its calls fail.
     Declared,
 }
 
@@ -254,17 +254,32 @@ impl Declare {
             Ok(outcome) => outcome,
             Err(error) => {
                 // The app is declared despite the error, with these effects on its stores.
-                notes.iter().for_each(|note| eprintln!("wattle: note: {note}"));
+                print_notes(&notes);
                 return Err(error);
             }
         };
         notes.extend(more);
         let backends = BackendWatch { client, manifest: app.manifest(), declared: begun, patience };
-        let state = backends.run(state, &mut notes).await?;
-        let rest = patience.map_or(Duration::MAX, |all| all.saturating_sub(begun.elapsed()));
-        notes.extend(first_calls.failing(&name, rest).await?);
+        let mut state = backends.run(state, &mut notes).await?;
+
+        let rest = || patience.map(|all| all.saturating_sub(begun.elapsed()));
+        let (failing, verdict) = first_calls.watch(&name, rest().unwrap_or(Duration::MAX)).await?;
+        if verdict == CallsVerdict::Withdrawn {
+            // This gives the error, unless the version has returned because the previous one fails too.
+            let again = watch::until_running(client, app, rest(), &self.changes, arrivals).await;
+            again.inspect_err(|_| print_notes(notes.iter().chain(&failing)))?;
+        }
+        if verdict != CallsVerdict::Serving && state == State::Running {
+            state = State::Declared;
+        }
+        notes.extend(failing);
         Ok(Applied { app: name, state, notes })
     }
+}
+
+/// Prints the notes of a command that fails.
+fn print_notes<'a>(notes: impl IntoIterator<Item = &'a String>) {
+    notes.into_iter().for_each(|note| eprintln!("wattle: note: {note}"));
 }
 
 /// A command with these arguments for the same node, as an operator types it.

@@ -18,6 +18,10 @@ use super::output::{print, print_json, shown};
 use super::versions::{self, NOT_COUNTED};
 use super::{NodeArgs, output};
 
+/// The effect of a revert to the version that a rollback has brought back.
+const WITHDRAWAL: &str = "the nodes have rolled back to it already; this withdraws the failed version, so that it is not \
+                          tried again\n";
+
 /// Roll an app back to its last healthy version, or another.
 ///
 /// This creates a new version, which is rolled out and probed like any update, but waits for no maintenance window,
@@ -76,6 +80,9 @@ impl Revert {
         let declared = versions::in_force(&client, &name).await?;
         let plan = Plan::between(declared.as_ref(), app);
         let asks = !self.dry_run && !plan.is_harmless() && !self.yes && is_interactive();
+        let withdrawal = Plan::between(versions::current(&history)?.as_ref(), app);
+        let is_withdrawal = plan.changes.is_empty() && !withdrawal.changes.is_empty();
+        let plan = if is_withdrawal { withdrawal } else { plan };
         let warnings = if self.dry_run || asks {
             deploy::lost_receivers(&client, declared.as_ref(), app).await?
         } else {
@@ -86,7 +93,8 @@ impl Revert {
             let summary = deploy::summary(&name, &plan);
             let summary: String = summary.lines().map(|line| shown(line) + "\n").collect();
             let notes = output::notes(&warnings);
-            print(&format!("back to version {to}, of {at} by {by}\n{summary}{notes}"))?;
+            let effect = if is_withdrawal { WITHDRAWAL } else { "" };
+            print(&format!("back to version {to}, of {at} by {by}\n{effect}{summary}{notes}"))?;
         }
         let applied = if self.dry_run {
             None

@@ -1,6 +1,7 @@
 //! Health and updates are judged by the outcomes of routes, subscriptions and timers.
 
 use std::ffi::OsStr;
+use std::time::Duration;
 
 use serde_json::Value;
 use wattle_tests::http::{get, served};
@@ -60,7 +61,10 @@ async fn a_version_whose_first_requests_fail_after_a_restart_is_rolled_back() {
     let mesh = TestMesh::new().await;
     let mut a = mesh.node("a").http().start().await;
     a.apply(&counter("one").write(&mesh, "app.toml").await).await.ok();
-    a.apply(&counter("bad").write(&mesh, "app.toml").await).await.ok();
+    // A pipeline deploys the same files again.
+    for _ in 0..2 {
+        a.apply(&counter("bad").write(&mesh, "app.toml").await).await.ok();
+    }
     a.restart().await;
 
     let http = a.http().await;
@@ -73,6 +77,46 @@ async fn a_version_whose_first_requests_fail_after_a_restart_is_rolled_back() {
         "{text}"
     );
     served(http, "a", "/").await;
+
+    let said = a.verb(["app", "revert", "counter"]).await.ok();
+    assert!(
+        said.contains("withdraws the failed version") && said.contains("\"bad\" -> \"one\""),
+        "{said}"
+    );
+    assert!(!said.contains("calls of"), "{said}");
+}
+
+#[tokio::test]
+async fn apply_waits_for_the_verdict_on_calls_that_fail() {
+    let mesh = TestMesh::new().await;
+    let a = mesh.node("a").http().start().await;
+    let http = a.http().await;
+    let bad = counter("bad").write(&mesh, "bad.toml").await;
+    let apply_under_load = async || {
+        get(http, "a", "/").await;
+        let load = async {
+            loop {
+                get(http, "a", "/").await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            answer = a.apply(&bad) => answer,
+            () = load => unreachable!(),
+        }
+    };
+
+    // The first version has nothing to roll back to.
+    a.apply(&bad).await.ok();
+    let said = apply_under_load().await.ok();
+    assert!(said.starts_with("declared counter\nnote: calls of counter/counter fail"), "{said}");
+
+    // Without calls, the update finishes. The same command then meets the first ones.
+    a.apply(&counter("one").write(&mesh, "good.toml").await).await.ok();
+    served(http, "a", "/").await;
+    a.apply(&bad).await.ok();
+    let why = apply_under_load().await.refused();
+    assert!(why.contains("requests that read / have failed"), "{why}");
 }
 
 #[tokio::test]

@@ -152,6 +152,14 @@ pub(super) async fn until_running(
     }
 }
 
+/// Whether `update` has failed where the command waits for it.
+pub(super) fn has_failed(update: &UpdateInfo) -> bool {
+    match &update.sites {
+        Some(all) => sites::failed(all).next().is_some(),
+        None => update.went_back() || (update.state == UpdateState::Stopped && update.nodes > 0),
+    }
+}
+
 /// Waits briefly while the node withholds `app`, as one does that is new at its site.
 async fn until_not_withheld(client: &Client, app: &AppName) -> Result<()> {
     let begun = Instant::now();

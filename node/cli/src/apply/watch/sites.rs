@@ -49,7 +49,7 @@ impl Watch {
         }
         let waited = now.saturating_sub(self.updating);
         let sites = || all.sites.iter().filter(|site| site.selected && site.reachable);
-        let failed: Vec<_> = sites().filter(|site| has_failed(site)).collect();
+        let failed: Vec<_> = failed(all).collect();
         if let Some(first) = failed.first() {
             let only = first.name.as_ref().filter(|_| failed.len() == 1 && !is_held(all));
             let only =
@@ -93,6 +93,11 @@ impl Watch {
             _ => Ok(Some(State::Running)),
         }
     }
+}
+
+/// The sites that the command waits for, and at which the version has failed.
+pub(super) fn failed(all: &SitesUpdateInfo) -> impl Iterator<Item = &SiteUpdateInfo> {
+    all.sites.iter().filter(|site| site.selected && site.reachable && has_failed(site))
 }
 
 /// Whether the update waits for the maintenance window of a reachable site, or of a pilot.
@@ -189,7 +194,7 @@ fn window_notes(all: &SitesUpdateInfo, version: &str, command: &str) -> Vec<Stri
     } else if behind > 0 {
         let sites = all.sites.len();
         notes.push(format!(
-            "{behind} of {sites} sites take {version} by themselves, once the pilots have run it long enough"
+            "{behind} of {sites} sites take {version} by themselves, once the pilots have finished their run; for its progress, see: wattle app ls"
         ));
     }
     notes
@@ -246,7 +251,7 @@ fn is_held(all: &SitesUpdateInfo) -> bool {
 fn rest(all: &SitesUpdateInfo) -> String {
     let done: Vec<_> = all.sites.iter().filter(|site| runs_version(site)).collect();
     let held = if all.halted {
-        "it failed at too many sites, so no further site takes it; "
+        "no further site takes it; "
     } else if is_held(all) {
         "it failed at a pilot, so the other sites keep their version; "
     } else {
