@@ -30,7 +30,7 @@ use futures::future::BoxFuture;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 use wasmtime::component::{ComponentNamedList, Lift, Lower, Val};
-use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LimitSpec;
 
@@ -40,7 +40,7 @@ use self::exports::Exports;
 use self::http::{Handler, SpinRoutes};
 use self::instances::{Instances, Seat};
 pub use self::latency::LatencyHistogram;
-pub use self::outcomes::HandlerCalls;
+pub use self::outcomes::{HandlerCalls, work_of_request};
 pub(crate) use self::shared::Shared;
 pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};
@@ -242,12 +242,6 @@ impl Actor {
                 Err(_) => Err(self.shared.deadline_error()),
             }
         })
-    }
-
-    /// Counts a call that timed out for the caller that polls it, and returns its error. On a
-    /// deterministic engine, nothing else detects timeouts.
-    pub fn give_up(&self) -> CallError {
-        self.shared.failed(TraceContext::default(), "wattle", self.shared.deadline_error())
     }
 
     /// A call from another component of this node.

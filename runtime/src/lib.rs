@@ -26,7 +26,7 @@ pub mod value;
 
 pub use actor::{
     Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, FailedCall,
-    HandlerCalls, LatencyHistogram, Measures,
+    HandlerCalls, LatencyHistogram, Measures, work_of_request,
 };
 pub use adapters::Adapter;
 pub use bind::{BindError, UnsupportedImport};

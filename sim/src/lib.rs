@@ -29,6 +29,6 @@ pub mod wasm;
 
 pub use machine::{Behaviour, Fidelity, GossipBy, Settings};
 pub use outside::OutsideHost;
-pub use run::{Options, RunOutcome, RunResult, run};
+pub use run::{Options, RunOutcome, RunResult, Verdict, run};
 pub use scenario::Scenario;
 pub use simulated_mesh::SimulatedMesh;

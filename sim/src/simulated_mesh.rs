@@ -20,6 +20,7 @@ mod pipes;
 mod plan;
 mod quic;
 mod record_traffic;
+mod refusal;
 mod request;
 mod scopes;
 mod slots;
@@ -48,6 +49,7 @@ use self::event::{SimEvent, TimedEvent};
 use self::fabric::{Fabric, Quality};
 use self::pipes::{Pipe, Side};
 pub use self::plan::{CallPlan, NodePlan};
+pub use self::refusal::StepRefusal;
 pub use self::request::RequestPlan;
 use self::slots::Slots;
 use crate::machine::{
@@ -341,8 +343,8 @@ impl SimulatedMesh {
         (broker, subject): (Option<&ComponentId>, &Subject),
         size: usize,
         body: Option<Arc<[u8]>>,
-    ) -> Result<MessageId, String> {
-        let mut published = Err("the node is down".into());
+    ) -> Result<MessageId, StepRefusal> {
+        let mut published = Err(StepRefusal::NodesDown);
         self.with(number, |machine, cx| {
             published = machine.publish_from_outside((broker, subject), size, body, cx);
         });

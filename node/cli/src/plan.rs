@@ -61,8 +61,8 @@ pub(super) struct PlanVerb {
     /// Rehearse the update in a simulated copy of this mesh, with the app's real components, and report whether it
     /// would be rolled back. Each rehearsal has a network partition and a node crash during the rollout; all nodes
     /// must run the same version afterwards. In JSON, `rehearsal.outcome` is `safe`, `goes-back` (rolled back),
-    /// `stops`, `unsafe`, `skipped` or `inconclusive`. It is `inconclusive` if none of the app's code ran, or if a
-    /// component that was replaced by a stub is changed by the update or uses SQL.
+    /// `stops`, `unsafe`, `skipped` or `inconclusive`. It is `inconclusive` if none of the app's code ran, if a
+    /// timer or subscription never succeeded, or if a stub replaced a component that changes or uses SQL.
     #[arg(long)]
     rehearse: bool,
     /// Number of rehearsals. Default: 10, or fewer in a mesh of more than 10 nodes.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{Request, StatusCode};
-use wattle_contracts::call::{CallError, ErrorKind, Source};
+use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::message::MessageId;
 use wattle_contracts::record::{ComponentHandlers, Handler, Work};
 use wattle_contracts::wire::reasons::Reason;
@@ -63,6 +63,17 @@ impl Actor {
         *table = Some((handlers, counters));
     }
 
+    /// Counts a call that timed out for the caller that polls it, and returns its error. On a deterministic engine, nothing
+    /// else detects timeouts. The call was `work`, unless it counts for no handler.
+    pub fn give_up(&self, work: Option<Work<'_>>) -> CallError {
+        let error =
+            self.shared.failed(TraceContext::default(), "wattle", self.shared.deadline_error());
+        if let Some(counter) = work.and_then(|work| self.shared.outcomes.of(work)) {
+            counter.add_failure(&error, None);
+        }
+        error
+    }
+
     /// Takes the counts of the handlers that have had calls.
     pub fn take_outcomes(&self) -> Vec<HandlerCalls> {
         let table = self.shared.outcomes.table.read().unwrap_or_else(PoisonError::into_inner);
@@ -92,11 +103,7 @@ impl OutcomeCounters {
 
     /// The counter for `request`.
     pub(super) fn of_request<B>(&self, request: &Request<B>) -> Option<Arc<Counter>> {
-        let named = || request.headers().get(HOST)?.to_str().ok().map(without_port);
-        let host = request.uri().authority().map(Authority::host).or_else(named);
-        let path = request.uri().path();
-        let is_write = !request.method().is_safe();
-        self.of(Work::Request { host: host.unwrap_or_default(), path, is_write })
+        self.of(work_of_request(request))
     }
 
     /// The counter for a call of an exported function. An operator's experiments don't count.
@@ -150,6 +157,14 @@ impl Counter {
             }
         }
     }
+}
+
+/// The work that `request` is.
+pub fn work_of_request<B>(request: &Request<B>) -> Work<'_> {
+    let named = || request.headers().get(HOST)?.to_str().ok().map(without_port);
+    let host = request.uri().authority().map(Authority::host).or_else(named);
+    let path = request.uri().path();
+    Work::Request { host: host.unwrap_or_default(), path, is_write: !request.method().is_safe() }
 }
 
 fn without_port(host: &str) -> &str {

@@ -23,6 +23,7 @@ use super::frame::{self, ResponseBody};
 use super::streams::Whose;
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
+use crate::simulated_mesh::StepRefusal;
 use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 
@@ -173,12 +174,12 @@ impl Machine {
         size: usize,
         body: Option<Arc<[u8]>>,
         cx: &mut Cx<'_>,
-    ) -> Result<MessageId, String> {
+    ) -> Result<MessageId, StepRefusal> {
         let from = match broker {
             Some(provider) => {
                 let origin = MessageOrigin::Broker { provider: provider.clone(), is_own: false };
                 PublishedFrom::of(&self.desired, origin, provider, provider)
-                    .map_err(|why| why.to_string())?
+                    .map_err(|why| StepRefusal::MessageRefused(why.to_string()))?
             }
             None => PublishedFrom::operator(self.site_to_address(subject)),
         };
@@ -187,11 +188,8 @@ impl Machine {
         let id = self.publish((&from, subject), size, body, None, cx)?;
         match broker {
             _ if !is_unheard => Ok(id),
-            Some(provider) => Err(format!(
-                "nothing subscribes to it with `from = \"{}\"`, or over a bridge",
-                provider.name
-            )),
-            None => Err("nothing subscribes to it in the mesh".into()),
+            Some(provider) => Err(StepRefusal::NoBrokerSubscriber(provider.name.clone())),
+            None => Err(StepRefusal::NoSubscriber),
         }
     }
 
@@ -212,10 +210,10 @@ impl Machine {
         body: Option<Arc<[u8]>>,
         asked_by: Option<(u64, u64)>,
         cx: &mut Cx<'_>,
-    ) -> Result<MessageId, String> {
+    ) -> Result<MessageId, StepRefusal> {
         let refuse = |why: &dyn std::fmt::Display, cx: &mut Cx<'_>| {
             cx.happens(SimEvent::PublishRefused);
-            why.to_string()
+            StepRefusal::MessageRefused(why.to_string())
         };
         let set = ReachNow(self).recipients(from, subject).map_err(|why| refuse(&why, cx))?;
         let groups: Vec<Group> = set.iter().cloned().collect();

@@ -15,7 +15,7 @@ use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 #[derive(Default)]
 pub(super) struct NoFailedVersion {
     findings: OracleFindings,
-    /// The versions that each node has reported as rolled back.
+    /// The versions that each node has reported as rolled back for good.
     rolled_back: BTreeSet<(usize, ComponentId, Digest)>,
 }
 
@@ -30,7 +30,10 @@ impl Oracle for NoFailedVersion {
 
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {
         match &event.what {
-            SimEvent::UpdateEnded { app, outcome: Outcome::WentBack(_) } => {
+            // After a provisional rollback, the version may return.
+            SimEvent::UpdateEnded { app, outcome: Outcome::WentBack(failure) }
+                if failure.doubt.is_none() =>
+            {
                 let record = scene.mesh.record(event.node, &RecordKey::App(app.clone()));
                 let Some(app) = record.and_then(|record| record.app()) else { return };
                 let is_failed = |(_, id, spec): &(&Declared, ComponentId, &ComponentSpec)| {

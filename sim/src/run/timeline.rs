@@ -11,7 +11,7 @@ use super::work::Awaited;
 use crate::queue::Queue;
 use crate::rng::Seeded;
 use crate::scenario::{Fault, FaultKind, LoadKind, Scenario, ScheduledLoad};
-use crate::simulated_mesh::{CallPlan, SimulatedMesh};
+use crate::simulated_mesh::{CallPlan, SimulatedMesh, StepRefusal};
 
 /// The interval between the oracles' inspections. A long run stretches it to fit `MIN_CHECKS` of them.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -117,25 +117,26 @@ pub(super) fn next_load(now: Time, every: Duration, rng: &mut Seeded) -> Time {
 }
 
 /// Chooses the node for one action of a load, or tells why there is none.
-pub(super) fn node_for(mesh: &mut SimulatedMesh, load: &ScheduledLoad) -> Result<usize, String> {
+pub(super) fn node_for(
+    mesh: &mut SimulatedMesh,
+    load: &ScheduledLoad,
+) -> Result<usize, StepRefusal> {
     let honest = load.on.iter().filter(|number| mesh.is_up(*number) && !mesh.is_hostile(*number));
     let mut nodes: Vec<usize> = honest.collect();
     if nodes.is_empty() {
-        return Err("none of its nodes is up".into());
+        return Err(StepRefusal::NodesDown);
     }
 
     let lack = match &load.what {
         LoadKind::Call(CallPlan { from: Some(from), .. }) => {
             nodes.retain(|number| mesh.running(*number).contains(from));
-            nodes.is_empty().then(|| format!("{from} runs on none of its nodes"))
+            nodes.is_empty().then(|| StepRefusal::NoCaller(from.clone()))
         }
         LoadKind::Publish { broker: Some(broker), .. } => {
             nodes.retain(|number| {
                 mesh.machine(*number).is_some_and(|it| it.is_connected_to(broker))
             });
-            nodes
-                .is_empty()
-                .then(|| format!("none of its nodes is connected to the broker of {broker}"))
+            nodes.is_empty().then(|| StepRefusal::NoSession(broker.clone()))
         }
         _ => None,
     };
@@ -150,10 +151,9 @@ pub(super) fn do_load(
     mesh: &mut SimulatedMesh,
     number: usize,
     what: &LoadKind,
-) -> Result<Awaited, String> {
+) -> Result<Awaited, StepRefusal> {
     let call = Awaited::Call(mesh.next_call_number());
-    let begun =
-        |is_made: bool| is_made.then_some(call).ok_or_else(|| "its node is stopping".into());
+    let begun = |is_made: bool| is_made.then_some(call).ok_or(StepRefusal::Stopping);
     match what {
         LoadKind::Call(plan) => begun(mesh.call(number, plan)),
         LoadKind::Request(plan) => begun(mesh.request(number, plan)),
@@ -166,7 +166,7 @@ pub(super) fn do_load(
             let deletes = mesh.rng().random_range(0..1_000_000u32) < *deletes_ppm;
             let value = format!("{}", mesh.rng().random::<u64>());
             let config = format!("rehearsal/load/k{key}").parse();
-            let key = RecordKey::Config(config.map_err(|_| "its key is invalid")?);
+            let key = RecordKey::Config(config.map_err(|_| StepRefusal::InvalidKey)?);
             let body = if deletes {
                 RecordBody::Tombstone
             } else {

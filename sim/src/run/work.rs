@@ -11,9 +11,9 @@ use wattle_contracts::record::{RecordKey, TimerRun, TimerRuns, UpdateFailure};
 use wattle_mesh_core::rollout::Outcome;
 
 use crate::scenario::Scenario;
-use crate::simulated_mesh::SimulatedMesh;
 use crate::simulated_mesh::event::{SimEvent, TimedEvent};
 use crate::simulated_mesh::observation::Observation;
+use crate::simulated_mesh::{SimulatedMesh, StepRefusal};
 
 /// Maximum number of kinds of requests that are listed for one host. The rest share a row.
 const MAX_REQUEST_KINDS: usize = 100;
@@ -92,7 +92,7 @@ impl Work {
         &mut self,
         task: Task,
         on: Option<usize>,
-        begun: Result<Awaited, String>,
+        begun: Result<Awaited, StepRefusal>,
         mesh: &SimulatedMesh,
     ) {
         let site = on.and_then(|number| mesh.labels_of(number)?.get(CellName::LABEL).cloned());
@@ -100,7 +100,7 @@ impl Work {
         tally.tried += 1;
         match begun {
             Ok(awaited) => self.awaited.entry(awaited).or_default().push((task, site)),
-            Err(why) => tally.last_error = Some(why),
+            Err(why) => tally.last_error = Some(why.to_string()),
         }
     }
 

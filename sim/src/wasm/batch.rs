@@ -21,6 +21,11 @@ impl MessageBatch {
         Self { first, followers, outcome: Mutex::default() }
     }
 
+    /// The subject of its first message.
+    pub(super) fn subject(&self) -> &str {
+        &self.first.subject
+    }
+
     /// Runs the handlers, and returns the result of the last one.
     pub(super) async fn run(&self, actor: &Actor, context: CallContext) -> Result<(), CallError> {
         let mut rest = self.followers.iter().zip(1..);

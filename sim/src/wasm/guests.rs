@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use wattle_contracts::call::{CallError, Source};
 use wattle_contracts::id::{ComponentId, ContractId, Digest, NodeId};
-use wattle_contracts::record::{ComponentHandlers, ComponentSpec};
+use wattle_contracts::record::{ComponentHandlers, ComponentSpec, Work};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::time::Time;
-use wattle_runtime::{Actor, CallContext, CallStats, Component, Engine, HandlerCalls, HttpBody};
+use wattle_runtime::{
+    Actor, CallContext, CallStats, Component, Engine, HandlerCalls, HttpBody, work_of_request,
+};
 
 use super::host_call_queue::{
     HostCall, HostCallQueue, ImportCall, Moment, QueuedOutboxCall, QueuedPublication, Shared,
@@ -82,6 +84,7 @@ struct Execution<T> {
     actor: Arc<Actor>,
     /// `None` for [`Input::Start`], which is not counted.
     function: Option<String>,
+    input: Input,
     state: ExecutionState,
     /// The fuel whose time has passed.
     charged: u64,
@@ -143,8 +146,17 @@ impl<T> Guests<T> {
         let is_counted = !matches!(job.input, Input::Start);
         let function = is_counted.then(|| job.function.to_owned());
         let deadline = now.plus(job.time.min(code::limits(spec).time));
-        let execution =
-            Execution { token, actor, function, state, charged: 0, busy_until: now, deadline };
+        let input = job.input.clone();
+        let execution = Execution {
+            token,
+            actor,
+            function,
+            input,
+            state,
+            charged: 0,
+            busy_until: now,
+            deadline,
+        };
         self.next += 1;
         self.executions.insert(self.next, execution);
         vec![GuestOutput::Wake(self.next, now), GuestOutput::Wake(self.next, deadline)]
@@ -217,7 +229,7 @@ impl<T> Guests<T> {
         self.queue.lock().desired = Arc::clone(desired);
         let is_late = execution.deadline <= now;
         let (polled, has_yielded) = if is_late {
-            (Poll::Ready(Err(execution.actor.give_up())), false)
+            (Poll::Ready(Err(give_up(&execution.actor, &execution.input))), false)
         } else {
             poll(call, self.tasks.as_ref())
         };
@@ -308,6 +320,19 @@ fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallF
             })
         }
     })
+}
+
+/// Counts the timeout of a call with `input`, and returns its error.
+fn give_up(actor: &Actor, input: &Input) -> CallError {
+    match input {
+        Input::Http(bytes) => {
+            actor.give_up(unpack_request(bytes).ok().as_ref().map(work_of_request))
+        }
+        Input::Messages(batch) => actor.give_up(Some(Work::Message(batch.subject()))),
+        Input::Timer(firing) => actor.give_up(Some(Work::Timer(&firing.timer))),
+        Input::Bytes(_) | Input::Store(_) => actor.give_up(Some(Work::Call)),
+        Input::Nothing | Input::Text(_) | Input::Instantiate | Input::Start => actor.give_up(None),
+    }
 }
 
 /// Polls a call and the node's tasks until neither makes progress. Also returns whether the call has yielded for fuel.

@@ -1,6 +1,7 @@
 //! Real components in virtual time. They are those of `tests/guests`: `cargo xtask guests`.
 
 mod http_requests;
+mod judged_updates;
 mod replicas;
 mod scripts;
 mod updates;

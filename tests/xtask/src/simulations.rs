@@ -22,9 +22,12 @@ pub(crate) fn run_messages(options: &Options) -> Result<()> {
     run_tests(&["wattle-sim", "--test", "messages"], "1-5000", options)
 }
 
-/// Runs the chosen seeds, or else 200, in the model of updates that are judged by their outcomes.
+/// Runs the chosen seeds, or else 200, of updates that are judged by their outcomes: in the model of a chain, and then in
+/// the simulator with a real component.
 pub(crate) fn run_updates(options: &Options) -> Result<()> {
-    run_tests(&["wattle-mesh-core", "--test", "machines", "at_any_rate"], "1-200", options)
+    run_tests(&["wattle-mesh-core", "--test", "machines", "at_any_rate"], "1-200", options)?;
+    crate::guests::run(&crate::guests::Options::default())?;
+    run("judged_updates", "1-200", options)
 }
 
 /// `tests` begins with the package.

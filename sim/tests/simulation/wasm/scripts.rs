@@ -149,6 +149,17 @@ fn a_handler_that_has_stopped_working_by_the_end_fails_the_run() {
 }
 
 #[test]
+fn a_handler_that_only_times_out_by_the_end_fails_the_run() {
+    let more = format!(
+        "{DEVICES}[[publish]]\nsubject = 'commands'\ntext = 'modbus plc.example 502'\nevery = '5s'\n\
+         [[fault]]\nat = '40s'\nsilence = 'plc.example'\n"
+    );
+    let app = format!("limits = {{ time = '2s' }}{SOCKETS}");
+    let outcome = played(&scenario(&["dialer"], &app, &more));
+    ends(&outcome, RunResult::Failed, &["failed: app a", "fail on dialer"]);
+}
+
+#[test]
 fn a_scenario_can_accept_what_is_not_simulated() {
     let expect = "[expect]\nfailures = ['component a/dialer', 'call a/dialer run']\n";
     let outcome = played(&scenario(&["dialer"], SOCKETS, &(dial("tcp other.example 7") + expect)));

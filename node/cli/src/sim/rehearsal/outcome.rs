@@ -25,12 +25,15 @@ pub(crate) enum RehearsalOutcome {
     Skipped { why: &'static str },
     /// All nodes ran the same version after every rehearsal.
     Safe { rehearsals: u64 },
-    /// Like `Safe`, but too little of the app's code ran to judge the new version itself.
+    /// Like `Safe`, but too little of the app's code ran or succeeded to judge the new version itself.
     Inconclusive {
         rehearsals: u64,
-        /// The components that had to run and did not. Empty if none of the app's code ran.
+        /// The components that had to run and did not. Both lists are empty if none of the app's code ran.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         untested: Vec<ComponentId>,
+        /// The work that never succeeded, and the attempts that could not be simulated.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        doubts: Vec<String>,
     },
     /// All nodes rolled back: the new version fails even without faults.
     GoesBack { why: String, rehearsals: u64 },
@@ -71,13 +74,14 @@ impl fmt::Display for RehearsalOutcome {
                 "safe: {} with a partition and a crash; afterwards every node ran the same version",
                 each(rehearsals)
             ),
-            Self::Inconclusive { rehearsals, untested } => {
+            Self::Inconclusive { rehearsals, untested, doubts } => {
                 let names: Vec<String> = untested.iter().map(|id| format!("`{id}`")).collect();
-                let why = if names.is_empty() {
-                    "none of the app's code ran".to_owned()
-                } else {
-                    format!("{} did not run", names.join(", "))
-                };
+                let stubs =
+                    (!names.is_empty()).then(|| format!("{} did not run", names.join(", ")));
+                let doubts = doubts.iter().map(|doubt| output::shown(doubt));
+                let why =
+                    stubs.into_iter().chain(doubts).reduce(|all, one| format!("{all}; {one}"));
+                let why = why.unwrap_or_else(|| "none of the app's code ran".into());
                 writeln!(
                     f,
                     "inconclusive: {why}\nin {} with a partition and a crash, every node ran the same version afterwards",

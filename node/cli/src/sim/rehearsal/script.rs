@@ -14,7 +14,7 @@ use wattle_sim::explore::{self, FailingSeed};
 use wattle_sim::rng::Seeded;
 use wattle_sim::scenario::{Declared, Fault};
 use wattle_sim::wasm::Code;
-use wattle_sim::{Options, RunOutcome, Scenario, oracle};
+use wattle_sim::{Options, RunOutcome, RunResult, Scenario, Verdict, oracle};
 
 use super::outcome::{RehearsalOutcome, Rehearsed};
 use super::{DECLARED_AT, Topology};
@@ -85,15 +85,11 @@ impl Script {
         let mut notes = self.notes(new.filter(|_| code.is_some()));
         let baseline = code.as_ref().map(|code| run_without_faults(&scenario, code));
         let has_run_code = baseline.as_ref().is_some_and(|run| run.counts.executed > 0);
-        let work = baseline.iter().flat_map(|run| &run.verdict.work);
-        let failing = work.filter(|work| work.tried > 0 && work.succeeded == 0);
-        notes.extend(
-            failing.map(|work| format!("`{}` never succeeded, even without faults", work.name)),
-        );
+        let doubts: Vec<String> = baseline.iter().flat_map(|run| doubts(&run.verdict)).collect();
         let failure = new
             .zip(baseline)
             .and_then(|(new, run)| run.failed_updates.get(new.app.name.as_str()).cloned());
-        if failure.is_some() {
+        if failure.is_some() || !doubts.is_empty() {
             notes.push(REHEARSAL_DIFFERENCES.into());
         }
         let untested = untested(&scenario);
@@ -104,10 +100,12 @@ impl Script {
             }
             failure => match self.explore(&scenario, seeds, code, failure)? {
                 RehearsalOutcome::Safe { rehearsals } if !has_run_code => {
-                    RehearsalOutcome::Inconclusive { rehearsals, untested: Vec::new() }
+                    RehearsalOutcome::Inconclusive { rehearsals, untested: Vec::new(), doubts }
                 }
-                RehearsalOutcome::Safe { rehearsals } if !untested.is_empty() => {
-                    RehearsalOutcome::Inconclusive { rehearsals, untested }
+                RehearsalOutcome::Safe { rehearsals }
+                    if !untested.is_empty() || !doubts.is_empty() =>
+                {
+                    RehearsalOutcome::Inconclusive { rehearsals, untested, doubts }
                 }
                 outcome => outcome,
             },
@@ -230,6 +228,15 @@ fn untested(scenario: &Scenario) -> Vec<ComponentId> {
             })
     };
     scenario.made_up.iter().filter(matters).cloned().collect()
+}
+
+/// The work that never succeeded in a run without faults, and the attempts that could not be simulated.
+fn doubts(verdict: &Verdict) -> Vec<String> {
+    let failing = verdict.work.iter().filter(|work| work.tried > 0 && work.succeeded == 0);
+    let failing =
+        failing.map(|work| format!("`{}` never succeeded, even without faults", work.name));
+    let unsimulated = verdict.reasons.iter().filter(|it| it.result == RunResult::Inconclusive);
+    failing.chain(unsimulated.map(|it| format!("{}: {}", it.name, it.text))).collect()
 }
 
 /// Runs the scenario with the real components and without faults.
@@ -371,6 +378,23 @@ mod tests {
             said.starts_with("the new version would be rolled back") && said.contains("500"),
             "{said}"
         );
+    }
+
+    #[test]
+    fn an_app_whose_timer_fails_in_both_versions_is_not_safe() {
+        let files = [guest("", "hello"), guest(".", "hello")];
+        let with_link = |options: &str| {
+            let poller = format!(
+                "[component.poller]\nwasm = \"{}\"\n\
+                 [[timer]]\nname = \"poll\"\ncomponent = \"poller\"\nevery = \"10s\"\n",
+                guest("", "diary")
+            );
+            rehearse(&files, &(poller + &store("poller", "wasi:keyvalue", "") + options))
+        };
+        let said = with_link("");
+        assert!(said.starts_with("safe: "), "{said}");
+        let said = with_link("buckets = [\"misspelt\"]\n");
+        assert!(said.starts_with("inconclusive: `timer shop/poll` never succeeded"), "{said}");
     }
 
     #[cfg(feature = "sqlite")]
