@@ -27,6 +27,7 @@ use wattle_node_providers::http::http_client::HttpClient;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::{
     ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, RecordTable, ReplicaLogs,
+    Reserve,
 };
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
@@ -299,6 +300,7 @@ impl Node {
             running.clone(),
             logs.clone(),
             log_copies.clone(),
+            Reserve::of(data_dir.root()),
         ));
         let spool = data_dir.bundles().join("spool");
         let log_cargo = Arc::new(LogCargo::new(state.clone(), logs.clone(), spool, log_copies));

@@ -21,13 +21,16 @@ use wattle_contracts::wire;
 use wattle_mesh_core::authorization::operators::DataUse;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
-    AssignStore, ComponentCalls, ContinueStore, ContinueWith, LogQuery, MAX_ARGUMENTS, RestoreStep,
+    AssignStore, ComponentCalls, ContinueStore, ContinueWith, LogQuery, MAX_ARGUMENTS,
+    MachineResources, RestoreStep,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
+use wattle_node_local::system::resident_memory;
 use wattle_node_providers::keyvalue::in_parts;
+use wattle_node_storage::state::Reserve;
 use wattle_node_stores::admin::StoreAdmin;
 use wattle_node_stores::data_access::DataAccess;
 use wattle_node_stores::followers::FollowerHost;
@@ -73,6 +76,7 @@ pub(crate) struct QuestionService {
     running: Arc<Running>,
     logs: Arc<Logs>,
     log_copies: LogCopies,
+    reserve: Reserve,
 }
 
 impl QuestionService {
@@ -88,6 +92,7 @@ impl QuestionService {
         running: Arc<Running>,
         logs: Arc<Logs>,
         log_copies: LogCopies,
+        reserve: Reserve,
     ) -> Self {
         Self {
             state,
@@ -100,6 +105,7 @@ impl QuestionService {
             running,
             logs,
             log_copies,
+            reserve,
         }
     }
 
@@ -136,6 +142,7 @@ impl QuestionService {
             Kind::OfflineLogs => self.log_copies.answer(self.state.mesh_started()?, question).await,
             Kind::Calls => Ok(self.answer_calls(question)),
             Kind::PeerCalls => Ok(self.answer_peer_calls()),
+            Kind::Machine => Ok(self.answer_machine()),
             Kind::Stores => Ok(self.stores.answer_stores(question)),
             Kind::CheckStores => Ok(self.stores.answer_check(question)),
             Kind::Repair => Ok(self.stores.answer_repair(question)),
@@ -261,6 +268,13 @@ impl QuestionService {
     fn answer_peer_calls(&self) -> BodyStream {
         let lines = self.peers.call_counts().into_iter().map(|calls| json_line(&calls));
         BodyStream::new(futures::stream::iter(lines.collect::<Vec<_>>()))
+    }
+
+    fn answer_machine(&self) -> BodyStream {
+        let disk_left_bytes = self.reserve.left();
+        let line =
+            json_line(&MachineResources { disk_left_bytes, memory_bytes: resident_memory() });
+        BodyStream::new(futures::stream::iter([line]))
     }
 
     /// Answers a question that an operator has asked through another node, and that was admitted.

@@ -248,6 +248,7 @@ async fn a_site_has_a_page_and_only_that_page_asks_over_its_metered_line() {
     for (section, text) in [
         ("Apps", "serving"),
         ("Machines", env!("CARGO_PKG_VERSION")),
+        ("Machines", "iB free"),
         ("Values", MARKUP),
         ("Stores", "shop/counts"),
         ("Stores", "on office; trial restore passed"),

@@ -41,6 +41,7 @@ impl MeshState {
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum SiteTopic {
+    Machines,
     Stores,
     Messages,
     Audit,

@@ -60,8 +60,10 @@ impl NodeSource {
         let apps = apps?;
 
         // Older nodes report none of the rest.
+        let upgrade = upgrade.ok();
         let problems_unread = problems.as_ref().err().map(ToString::to_string);
-        let problems = problems.map_or_else(|_| nodes.problems_of_machines(), |all| all.problems);
+        let problems = problems
+            .map_or_else(|_| nodes.problems_of_machines(upgrade.as_ref()), |all| all.problems);
         let survival = survival.ok().and_then(|said| {
             Some(format!("{}.", said.get("summary")?.as_str()?.trim_end_matches('.')))
         });
@@ -75,7 +77,6 @@ impl NodeSource {
         }
 
         let urls = apps.apps.iter().map(|app| (app.name.clone(), urls_of(app, &nodes))).collect();
-        let upgrade = upgrade.ok();
         Ok(MeshState { nodes, apps, problems, problems_unread, policies, upgrade, urls, survival })
     }
 
@@ -102,6 +103,9 @@ impl NodeSource {
 
     async fn find_site(&self, site: StoreSite, topic: SiteTopic) -> Result<Value> {
         match topic {
+            SiteTopic::Machines => {
+                Ok(serde_json::to_value(site_details::resources(&self.args, &site).await?)?)
+            }
             SiteTopic::Stores => {
                 Ok(serde_json::to_value(site_details::stores(&self.args, &site).await?)?)
             }

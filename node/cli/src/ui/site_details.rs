@@ -1,18 +1,25 @@
 //! The details on the page of a site. Most need a question over its line, so only that page asks for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use serde::Serialize;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreSite;
-use wattle_node_api::{AppsReply, DeclaredStore, NodesReply, ProviderInfo};
+use wattle_node_api::{
+    AppsReply, DeclaredStore, MACHINE_QUESTION, MachineResources, NodesReply, ProviderInfo,
+    STORES_OF_ALL,
+};
 
 use crate::NodeArgs;
 use crate::questions::Asker;
 use crate::store::history::FoundFollowers;
 use crate::store::query_string;
+
+/// Timeout for the machines to report their resources.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A store that has data at the site.
 #[derive(Serialize)]
@@ -21,6 +28,25 @@ pub(super) struct SiteStore {
     store: DeclaredStore,
     /// The answers of the nodes that keep its history; `None` if it declares none.
     history: Option<FoundFollowers>,
+}
+
+/// The resources of those machines of `site` that answer.
+pub(super) async fn resources(
+    args: &NodeArgs,
+    site: &StoreSite,
+) -> Result<BTreeMap<NodeId, MachineResources>> {
+    let client = args.client()?;
+    let nodes: NodesReply = client.get("/v1/nodes").await?;
+    let apps: AppsReply = client.get("/v1/apps").await?;
+    let asker = Asker::new(args, &nodes)?;
+
+    // The right to query any one app is enough.
+    let mut components = apps.apps.iter().filter(|app| app.may_ask).flat_map(|app| &app.components);
+    let about =
+        components.next().map_or_else(|| STORES_OF_ALL.parse(), |one| Ok(one.id.clone()))?;
+    let ask = |node| asker.question(node, &about, MACHINE_QUESTION, &());
+    let questions = machines(&nodes, site).into_iter().map(ask).collect::<Result<_, _>>()?;
+    Ok(asker.gather(questions, ANSWER_TIMEOUT).await.lines.into_iter().collect())
 }
 
 /// The stores of `site`, and the shared ones that have their home or a replica there.

@@ -28,6 +28,7 @@ pub(super) enum Kind {
     KeyValue,
     LogOrder,
     Logs,
+    Machine,
     MessageChange,
     Migrations,
     Move,
@@ -67,6 +68,7 @@ impl Kind {
             api::KEY_VALUE_QUESTION => Self::KeyValue,
             api::LOG_ORDER_QUESTION => Self::LogOrder,
             "logs" => Self::Logs,
+            api::MACHINE_QUESTION => Self::Machine,
             api::MESSAGE_CHANGE_QUESTION => Self::MessageChange,
             api::MIGRATIONS_QUESTION => Self::Migrations,
             "move-store" => Self::Move,
@@ -96,6 +98,7 @@ impl Kind {
         Ok(match self {
             Self::Calls
             | Self::CheckStores
+            | Self::Machine
             | Self::Migrations
             | Self::OfficeCopies
             | Self::Outbox

@@ -239,6 +239,9 @@ export interface Store {
   } | null;
 }
 
+/** The response to `site/machines`, which has only those that answer. */
+export type SiteMachines = Record<NodeId, { disk_left_bytes: number | null; memory_bytes: number }>;
+
 /** The response to `site/messages`. */
 export interface SiteMessages {
   nodes: Record<NodeId, { groups: Queue[] }>;

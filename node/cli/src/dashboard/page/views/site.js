@@ -1,8 +1,8 @@
-// One site. Its stores and queues need questions over its line, so they are requested only while this page is open.
+// One site. Its disks, stores and queues need questions over its line, so they are requested only while this page is open.
 
 import { commands } from "../command.js";
 import { h } from "../dom.js";
-import { age, byName, count, counted, joined, minute, name as nodeName, node, notes, pending, unknown } from "../format.js";
+import { age, byName, count, counted, joined, minute, name as nodeName, node, notes, pending, size, unknown } from "../format.js";
 import { badge } from "../health.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
@@ -41,7 +41,7 @@ export function site(context) {
     h("p", {}, badge(site), h("span", { class: "quiet" }, contact(site))),
     problems(summary, own),
     section("Apps", apps(context, site)),
-    section("Machines", machines(context, site)),
+    section("Machines", machines(context, site, ask("machines", SECONDS))),
     key.includes("=") ? null : section("Values", values(context, site)),
     section("Stores", storesAt(context, ask("stores", SECONDS))),
     section("Backlog", queues(context, ask("messages", SECONDS))),
@@ -84,9 +84,11 @@ function apps({ summary, place }, site) {
 /**
  * @param {Context} context
  * @param {Site} site
+ * @param {import("../types.js").Answer} answer
  */
-function machines({ summary, place }, site) {
-  const all = site.machines.flatMap((id) => (summary.nodes[id] ? [{ id, ...summary.nodes[id] }] : []));
+function machines({ summary, place }, site, answer) {
+  const resources = /** @type {import("../types.js").SiteMachines} */ (answer.value ?? {});
+  const all = site.machines.flatMap((id) => (summary.nodes[id] ? [{ id, ...summary.nodes[id], now: resources[id] }] : []));
   if (all.length === 0) return [h("p", {}, "No machine is known there.")];
   all.sort((a, b) => byName(a.name, b.name));
   const upgrade = summary.upgrade?.state === "done" ? undefined : summary.upgrade;
@@ -95,8 +97,10 @@ function machines({ summary, place }, site) {
     status(summary, one),
     [one.version ?? unknown(), ...progress(upgrade?.steps[one.id])],
     address(one),
-    disk(one),
-    one.memory ?? unknown(),
+    typeof one.now?.disk_left_bytes === "number"
+      ? h("span", { class: one.disk !== undefined && one.disk !== "ok" && "bad" }, `${size(one.now.disk_left_bytes)} free`)
+      : disk(one),
+    one.now ? size(one.now.memory_bytes) : (one.memory ?? unknown()),
     certificate(one),
   ])];
 }
