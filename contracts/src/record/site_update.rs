@@ -213,7 +213,7 @@ pub struct SiteVerdict {
     pub is_provisional: bool,
 }
 
-/// A node's reports as a pilot, and in a hardened mesh its failures. Unlike its other verdicts, they reach every site.
+/// A node's reports as a pilot, and its failures that may stop a rollout. Unlike its other verdicts, they reach every site.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PilotVerdicts {
     /// The report for each app.

@@ -24,6 +24,10 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of failures in a row from which a handler may count as failing.
 const MIN_FAILURES: u64 = 3;
 
+/// Number of failures in a row that are an outage, and so excuse none of a later version. A handler that always fails half
+/// of its calls hardly ever has as many.
+pub(crate) const OUTAGE_FAILURES: u64 = 12;
+
 /// Time for which a handler must have failed, so that a store's failover is not reported.
 const FAILING_AFTER: Duration = Duration::from_secs(5);
 
@@ -182,7 +186,7 @@ impl HandlerOutcomes {
         self.total
     }
 
-    /// Its last calls, up to a few hundred, since it last recovered from failing.
+    /// Its last calls, up to a few hundred, since the end of its last outage.
     pub fn recent(&self) -> Tally {
         self.recent
     }
@@ -223,7 +227,9 @@ impl HandlerOutcomes {
         if sample.failures <= sample.successes {
             self.streak.take_if(|streak| !streak.is_reported(now));
             // The failures of an outage or of an earlier version must not excuse those of the next.
-            if self.has_just_failed() {
+            let is_outage =
+                |it: &FailureStreak| !it.is_recovering && it.failures >= OUTAGE_FAILURES;
+            if self.streak.as_ref().is_some_and(is_outage) {
                 self.recent = sample;
             }
             self.streak.iter_mut().for_each(|streak| streak.is_recovering = true);

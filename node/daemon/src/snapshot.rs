@@ -122,7 +122,9 @@ impl SnapshotSources {
             served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
         let mut forks = providers.replicas().recorded_forks();
         forks.retain(|(instance, _)| !desired.closed_sites().owns(instance));
-        let revoked = mesh.map(|mesh| mesh.rights().last_members_of_vacated_sites());
+        let revoked = mesh.map(|mesh| {
+            mesh.rights().last_members_of_vacated_sites(desired.homes().replaced_nodes())
+        });
         read(&MeshSnapshot {
             revoked: revoked.as_deref().unwrap_or_default(),
             exchanges: &exchanges,

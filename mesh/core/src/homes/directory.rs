@@ -32,6 +32,8 @@ pub struct HomeDirectory {
     revoked: BTreeSet<NodeId>,
     /// The orders of the rebuilds that are about the latest loss of their sites.
     rebuilds: BTreeMap<StoreInstance, StoreRebuild>,
+    /// The sites of those orders, with or without stores.
+    rebuilt_sites: BTreeSet<CellName>,
 }
 
 /// Collects the records from which a [`HomeDirectory`] is built.
@@ -166,6 +168,7 @@ impl<'a> HomeDirectoryBuilder<'a> {
                 let site = Some(StoreSite { label: CellName::LABEL.into(), value: id.to_string() });
                 let at_site = |(store, one)| (StoreInstance { store, site: site.clone() }, one);
                 this.rebuilds.extend(order.stores.into_iter().map(at_site));
+                this.rebuilt_sites.insert(id);
             }
         }
         this
@@ -205,6 +208,11 @@ impl HomeDirectory {
         });
         labelled
             .filter(|(_, labels)| labels.get(CellName::LABEL).is_some_and(|it| it == id.as_str()))
+    }
+
+    /// The revoked nodes of the sites that an operator has ordered to be rebuilt, each with its last labels.
+    pub fn replaced_nodes(&self) -> impl Iterator<Item = (NodeId, &Labels)> {
+        self.rebuilt_sites.iter().flat_map(|id| self.revoked_at(id))
     }
 
     /// The stores that a rebuild has ordered to continue, whether or not they have.

@@ -22,6 +22,9 @@ const DISK_MARGIN_BYTES: u64 = 64 << 20;
 /// The time for which a history must fail before that is announced. It does so whenever its store moves or restarts.
 const HISTORY_HOLD: Duration = Duration::from_secs(300);
 
+/// The same for a wrong clock. Clocks differ for a moment after a suspend, and while they are set one after the other.
+const CLOCK_HOLD: Duration = Duration::from_secs(30);
+
 /// The time for which a condition must be gone before that is announced. It doubles whenever the condition returns soon.
 const MIN_END_HOLD: Duration = Duration::from_secs(15);
 const MAX_END_HOLD: Duration = Duration::from_secs(3600);
@@ -134,6 +137,7 @@ impl ConditionAnnouncer {
             let hold = match condition {
                 _ if is_announced => timing.end_hold,
                 Condition::StaleHistory => HISTORY_HOLD,
+                Condition::WrongClock => CLOCK_HOLD,
                 _ => Duration::ZERO,
             };
             if now.since(*timing.differs_since.get_or_insert(now)) < hold {

@@ -183,7 +183,7 @@ impl ProblemKind {
             // Apps are often deployed shortly before their machines and values arrive.
             Self::NoMachine | Self::MissingValue => 300,
             Self::SiteSplit | Self::Refused | Self::AlertsFailing => 30,
-            Self::SiteSilent | Self::NodeDown | Self::NoQuorum => 20,
+            Self::SiteSilent | Self::NodeDown | Self::NoQuorum | Self::WrongClock => 20,
             _ => 5,
         })
     }

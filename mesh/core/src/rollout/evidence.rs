@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::outcomes::Tally;
+use crate::outcomes::{OUTAGE_FAILURES, Tally};
 use crate::time::Time;
 
 /// Number of failures, beyond those that the previous version's record explains, that show a regression.
@@ -10,9 +10,6 @@ const MIN_FAILURES: u64 = 3;
 
 /// Number of failures of the previous version that show that it fails too.
 const MIN_SHARED_FAILURES: u64 = 2;
-
-/// Number of samples in a row whose failures are an outage, and so excuse none of another version.
-const OUTAGE_SAMPLES: u64 = 3;
 
 /// The percentage of calls that may fail, unless the app sets a limit.
 pub(super) const DEFAULT_TOLERANCE: u8 = 25;
@@ -50,7 +47,7 @@ impl Evidence {
         } else {
             0
         };
-        if self.failed_samples >= OUTAGE_SAMPLES {
+        if self.failed_samples >= OUTAGE_FAILURES {
             self.record = Tally::default();
         }
 

@@ -54,17 +54,17 @@ impl SiteGate {
     }
 
     fn of_failures(verdicts: &Verdicts, reports: &[Report<'_>]) -> Option<Self> {
+        let failed = || reports.iter().filter(|it| it.verdict.failure.is_some());
         let rights = verdicts.rights.as_deref();
-        let is_expelled = |node| rights.is_some_and(|it| it.is_expelled(it.present(node)));
-        let failed =
-            || reports.iter().filter(|it| it.verdict.failure.is_some() && !is_expelled(it.node));
         let Some((rights, hardening)) = rights.and_then(|it| Some((it, it.hardening()?))) else {
+            // The version is no better once that site has burnt or closed.
             let regressed = failed().filter(|it| it.verdict.is_of_other_site);
             let units: BTreeSet<_> = regressed.map(|it| it.unit.clone()).collect();
             return (!units.is_empty()).then_some(Self::Halted(units));
         };
 
         let needed = hardening.stop_after.max(1) as usize;
+        let failed = || failed().filter(|it| !rights.is_expelled(rights.present(it.node)));
         let sites: BTreeSet<_> = failed().filter_map(|it| rights.site_of(it.node)).collect();
         let units: BTreeSet<_> = failed().map(|it| it.unit.clone()).collect();
         (sites.len().min(units.len()) >= needed).then_some(Self::Halted(units))

@@ -183,9 +183,13 @@ impl Rollouts {
         let selected = nodes.iter().filter(|(labels, _)| only.matches(labels));
         let selected: BTreeSet<RolloutUnit> =
             selected.map(|(labels, _)| unit_of(declared, &plan.label, labels)).collect();
-        let Tally { failed, failed_values, .. } = self.tally(declared, update, &plan);
-        let failed = failed.into_iter().chain(failed_values);
-        for unit in failed.filter(|unit| only.is_empty() || selected.contains(unit)) {
+        let Tally { mut failed, mut failed_values, .. } = self.tally(declared, update, &plan);
+        // The report of a node that is off or gone may outlast its unit's failure.
+        if let SiteGate::Halted(units) = SiteGate::of(&self.verdicts, declared, update, &plan) {
+            failed.extend(units);
+        }
+        failed.append(&mut failed_values);
+        for unit in failed.into_iter().filter(|unit| only.is_empty() || selected.contains(unit)) {
             // The operator has asked for one trial outside the window, and not for every later one.
             plan.overrides.end(&unit);
             let retries = plan.retries.entry(unit).or_default();

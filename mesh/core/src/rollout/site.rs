@@ -7,10 +7,10 @@ mod situation;
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{AppName, ConfigName, Labels};
+use wattle_contracts::id::{AppName, ConfigName, Labels, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit,
-    SiteVerdict, SiteVersion, TrialSubject, UpdateVerdict,
+    App, ComponentSpec, FailedVersion, Hlc, PilotVerdict, PilotVerdicts, Record, RecordKey,
+    RolloutUnit, SiteVerdict, SiteVersion, TrialSubject, UpdateVerdict,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -289,7 +289,14 @@ impl SiteTrial {
         }
         // A failure that was withdrawn must not go on halting the update. A node of 0.3 takes every report for a pilot's, and
         // would wait for one that is not proven.
-        let is_withdrawn = report.returns > 0 && self.target.subject != TrialSubject::Values;
+        let is_outdated = |(node, all): (&NodeId, &PilotVerdicts)| {
+            all.apps.get(app).is_some_and(|it| {
+                it.trial == report.trial
+                    && it.failure.is_some()
+                    && (*node == rollouts.me || (it.is_provisional && it.returns < report.returns))
+            })
+        };
+        let is_withdrawn = rollouts.verdicts.pilots.iter().any(is_outdated);
         is_withdrawn.then_some(PilotVerdict { is_proven: true, ..report })
     }
 

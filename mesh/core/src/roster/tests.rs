@@ -291,7 +291,7 @@ fn hardening(member: u8, invitation: u8) -> Record {
 fn a_site_is_vacated_from_the_revocation_of_its_last_member_until_it_has_a_new_one() {
     let [old, new] = [2, 3].map(|member| admission(member, 40, &[("cell", "north")]));
     let records = [old, revocation(Revoked::Node(node(2))), new];
-    let vacated = |count: usize| rights(&records[..count]).last_members_of_vacated_sites().len();
+    let vacated = |count: usize| rights(&records[..count]).last_members_of_vacated_sites([]).len();
     assert_eq!([1, 2, 3].map(vacated), [0, 1, 0]);
 }
 

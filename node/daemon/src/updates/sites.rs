@@ -6,6 +6,7 @@ use std::slice;
 
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::{App, Hlc, RolloutUnit, SiteRecord as _, SiteValues};
+use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::health::{FindingLevel, HealthFinding};
 use wattle_mesh_core::problems::ProblemKind::{MissingValue, UpdateFailed, UpdateStuck};
 use wattle_mesh_core::rollout::{NextSwitch, SiteUpdate, SitesPhase, UnitNode, UnitStatus};
@@ -133,6 +134,14 @@ pub(crate) fn site_findings(
                     HealthFinding::new(FindingLevel::Warning, UpdateFailed, state.to_string())
                         .with_error(names.in_text(why))
                 }
+                None if state == SiteUpdate::Halted && nodes.iter().any(|it| is_older(it)) => {
+                    let text = format!(
+                        "runs an older Wattle, and so may take the update although it has failed at \
+                         other sites; to prevent that: wattle app revert {}",
+                        app.name
+                    );
+                    HealthFinding::new(FindingLevel::Warning, UpdateFailed, text)
+                }
                 None if matches!(state, SiteUpdate::LostValues(_)) => {
                     HealthFinding::new(FindingLevel::Warning, MissingValue, state.to_string())
                 }
@@ -155,6 +164,11 @@ pub(crate) fn site_findings(
         }
         Some(findings)
     })
+}
+
+/// Whether `node` runs a release that heeds only the reports of pilots.
+fn is_older(node: &NodeView) -> bool {
+    node.has_known_version() && node.reads < RELEASE_0_4
 }
 
 /// Whether this node gets the values of all sites.

@@ -35,6 +35,9 @@ fn a_flapping_condition_is_announced_ever_more_seldom() {
     let flapping = |second| Sample { has_wrong_clock: second % 200 < 100, ..Sample::default() };
     assert_eq!(announcements(flapping).len(), 7);
 
+    let stepped = |second| Sample { has_wrong_clock: second % 600 < 20, ..Sample::default() };
+    assert!(announcements(stepped).is_empty());
+
     let moving = |second| Sample { has_stale_history: second % 600 < 200, ..Sample::default() };
     assert!(announcements(moving).is_empty());
 }

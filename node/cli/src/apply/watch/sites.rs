@@ -51,7 +51,10 @@ impl Watch {
         let sites = || all.sites.iter().filter(|site| site.selected && site.reachable);
         let failed: Vec<_> = failed(all).collect();
         if let Some(first) = failed.first() {
-            let only = first.name.as_ref().filter(|_| failed.len() == 1 && !is_held(all));
+            // The failure may yet hold up the sites that have not begun.
+            let behind = all.sites.iter().filter(|site| site.selected && !runs_version(site));
+            let is_alone = behind.count() == 1 && !is_held(all);
+            let only = first.name.as_ref().filter(|_| is_alone);
             let only =
                 only.map(|site| format!(" --only {}", word(&format!("{}={site}", all.label))));
             let retry = format!("{}{}", self.command, only.unwrap_or_default());

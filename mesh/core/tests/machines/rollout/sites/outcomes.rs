@@ -191,6 +191,22 @@ fn a_regression_stops_the_rollout_without_a_pilot_and_an_outage_only_delays_it()
 }
 
 #[test]
+fn a_halt_that_a_dead_till_has_reported_ends_when_the_version_is_deployed_again() {
+    let mut trade = Trade::new(1, LabelSelector::new(), (1, 1), 1.0);
+    trade.mesh.cut.insert("south");
+    trade.mesh.deploy(shop(2), ALL, 10);
+    trade.sell_until(60, |trade| trade.north() == [1, 1]);
+    trade.mesh.run(5);
+    [1, 2].into_iter().for_each(|till| trade.mesh.stop(till));
+    trade.mesh.cut.clear();
+    trade.mesh.run(30);
+    assert_eq!(trade.mesh.versions()[3..5], [1, 1]);
+
+    trade.mesh.deploy(shop(2), ALL, 30);
+    assert_eq!(trade.mesh.versions()[3..5], [2, 2]);
+}
+
+#[test]
 fn a_version_that_returns_late_is_still_judged_in_its_second_trial() {
     let mut trade = Trade::new(1, LabelSelector::new(), (1, 1), 1.0);
     trade.mesh.deploy(shop(2), ALL, 10);
