@@ -5,6 +5,7 @@
 //!
 //! Bounds: one entry for each handler of the components that run here.
 
+mod baseline;
 mod labels;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,6 +17,7 @@ use wattle_contracts::record::{ComponentHandlers, Handler, HandlerKey};
 
 use crate::desired_state::DesiredState;
 use crate::time::Time;
+pub(crate) use baseline::Baseline;
 pub use labels::{announce, take};
 
 /// Interval at which a driver passes the counts to [`Outcomes::add`].
@@ -23,10 +25,6 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of failures in a row from which a handler may count as failing.
 const MIN_FAILURES: u64 = 3;
-
-/// Number of failures in a row that are an outage, and so excuse none of a later version. A handler that always fails half
-/// of its calls hardly ever has as many.
-pub(crate) const OUTAGE_FAILURES: u64 = 12;
 
 /// Time for which a handler must have failed, so that a store's failover is not reported.
 const FAILING_AFTER: Duration = Duration::from_secs(5);
@@ -39,9 +37,6 @@ const REQUEST_MEMORY: Duration = Duration::from_secs(24 * 3600);
 
 /// The same for messages. Those that failed are by then handled on another node, or parked.
 const MESSAGE_MEMORY: Duration = Duration::from_secs(300);
-
-/// Number of calls from which the older half of [`HandlerOutcomes::recent`] is forgotten.
-const RECENT_CALLS: u64 = 200;
 
 /// Number of samples with calls that show how often a handler is called.
 const RHYTHM_SAMPLES: usize = 4;
@@ -102,7 +97,7 @@ pub struct Outcomes {
 #[derive(Debug, Default)]
 pub struct HandlerOutcomes {
     total: Tally,
-    recent: Tally,
+    recent: Baseline,
     /// The times of the last samples with calls.
     called: VecDeque<Time>,
     streak: Option<FailureStreak>,
@@ -188,7 +183,7 @@ impl HandlerOutcomes {
 
     /// Its last calls, up to a few hundred, since the end of its last outage.
     pub fn recent(&self) -> Tally {
-        self.recent
+        self.recent.calls()
     }
 
     /// Whether most of its very last calls have failed, however few they were.
@@ -211,11 +206,7 @@ impl HandlerOutcomes {
 
     fn add(&mut self, now: Time, handler: &Handler, sample: Tally) {
         self.total += sample;
-        self.recent += sample;
-        while self.recent.calls() > RECENT_CALLS {
-            self.recent.successes /= 2;
-            self.recent.failures /= 2;
-        }
+        self.recent.add(now, sample);
 
         // A driver may take samples in between.
         if self.called.back().is_none_or(|last| now.since(*last) >= SAMPLE_INTERVAL / 2) {
@@ -226,12 +217,6 @@ impl HandlerOutcomes {
         self.streak.take_if(|streak| streak.is_over(now));
         if sample.failures <= sample.successes {
             self.streak.take_if(|streak| !streak.is_reported(now));
-            // The failures of an outage or of an earlier version must not excuse those of the next.
-            let is_outage =
-                |it: &FailureStreak| !it.is_recovering && it.failures >= OUTAGE_FAILURES;
-            if self.streak.as_ref().is_some_and(is_outage) {
-                self.recent = sample;
-            }
             self.streak.iter_mut().for_each(|streak| streak.is_recovering = true);
             return;
         }

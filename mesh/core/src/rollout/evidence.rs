@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::outcomes::{OUTAGE_FAILURES, Tally};
+use crate::outcomes::{Baseline, Tally};
 use crate::time::Time;
 
 /// Number of failures, beyond those that the previous version's record explains, that show a regression.
@@ -23,10 +23,7 @@ pub(super) struct Evidence {
     pub(super) tally: Tally,
     /// The latest sample with any calls.
     latest: Tally,
-    /// The calls since the last outage.
-    record: Tally,
-    /// The number of the last samples in which most calls failed.
-    failed_samples: u64,
+    record: Baseline,
     /// The number of successes since the last failure.
     unbroken: u64,
     /// The times of the first and the last failure.
@@ -41,15 +38,7 @@ impl Evidence {
 
         self.tally += sample;
         self.latest = sample;
-        self.record += sample;
-        self.failed_samples = if sample.failures > sample.successes {
-            self.failed_samples.saturating_add(1)
-        } else {
-            0
-        };
-        if self.failed_samples >= OUTAGE_FAILURES {
-            self.record = Tally::default();
-        }
+        self.record.add(now, sample);
 
         if sample.failures == 0 {
             self.unbroken = self.unbroken.saturating_add(sample.successes);
@@ -61,7 +50,7 @@ impl Evidence {
 
     /// The calls with which the next version is compared.
     pub(super) fn record(&self) -> Tally {
-        self.record
+        self.record.calls()
     }
 
     /// Whether it still fails more than `tolerance` percent of its calls, however few they are.

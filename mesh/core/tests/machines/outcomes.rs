@@ -46,6 +46,23 @@ fn the_attempts_at_one_bad_message_do_not_fail_its_subscription() {
     assert!(fails(&group, &[(0, bad), (1, again), (3, bad), (7, bad)], 20));
 }
 
+#[test]
+fn only_an_outage_erases_the_usual_share_of_failures() {
+    let recent = |pause: u64, calls: &str| {
+        let mut outcomes = Outcomes::default();
+        let handler = Handler::Calls("web".parse().unwrap());
+        for (count, call) in (0..).zip(calls.chars()) {
+            outcomes.add(at(count * pause), &app(), &handler, Tally::of(call == '+'));
+        }
+        let (_, known) = outcomes.of(&app()).next().unwrap();
+        (known.recent().successes, known.recent().failures)
+    };
+    assert_eq!(recent(1, "++-------+--+--+--+--+"), (7, 15));
+    assert_eq!(recent(1, "++------------++"), (2, 0));
+    assert_eq!(recent(60, "+++---+"), (4, 3));
+    assert_eq!(recent(24 * 3600, "+++---+"), (1, 0));
+}
+
 proptest! {
     #[test]
     fn an_erratic_handler_is_reported_anew_at_most_every_five_seconds_and_each_change_has_a_deadline(
