@@ -234,6 +234,9 @@ pub struct PilotVerdict {
     /// Whether that failure is provisional.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_provisional: bool,
+    /// The handler that has regressed, at a site that is no pilot. Its successes end the failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handler: Option<super::HandlerKey>,
     /// The number of times that the version has [returned](super::Probation::returns) there.
     #[serde(default, skip_serializing_if = "super::probation::is_zero")]
     pub returns: u32,

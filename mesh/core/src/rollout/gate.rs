@@ -36,17 +36,7 @@ impl SiteGate {
             return Self::Confined;
         }
 
-        let reports = verdicts.pilots.iter().filter_map(|(node, report)| {
-            let verdict = report.apps.get(&app.name)?;
-            let unit = RolloutUnit::of_trial(&verdict.trial)?;
-            let counts = verdict.trial == unit.trial(&update.id, plan.retries_at(&unit))
-                && verdicts
-                    .rights
-                    .as_ref()
-                    .is_none_or(|it| it.may_judge(*node, app, &verdict.trial));
-            counts.then_some(Report { node: *node, unit, verdict })
-        });
-        let reports = without_outdated(reports.collect());
+        let reports = current_reports(verdicts, app, update, plan);
         match Self::of_pilots(verdicts, &reports, update, plan) {
             Self::Open => Self::of_failures(verdicts, &reports).unwrap_or(Self::Open),
             gate => gate,
@@ -103,6 +93,33 @@ impl SiteGate {
         pending.retain(|unit| !unit.site().is_some_and(is_closed));
         if has_pilots && pending.is_empty() { Self::Open } else { Self::Waiting(pending) }
     }
+}
+
+/// The units from which a report to all sites says that the present trial has failed.
+pub(super) fn reported_failures(
+    verdicts: &Verdicts,
+    app: &App,
+    update: &Update,
+    plan: &SitePlan,
+) -> BTreeSet<RolloutUnit> {
+    let reports = current_reports(verdicts, app, update, plan).into_iter();
+    reports.filter(|it| it.verdict.failure.is_some()).map(|it| it.unit).collect()
+}
+
+fn current_reports<'a>(
+    verdicts: &'a Verdicts,
+    app: &App,
+    update: &Update,
+    plan: &SitePlan,
+) -> Vec<Report<'a>> {
+    let reports = verdicts.pilots.iter().filter_map(|(node, report)| {
+        let verdict = report.apps.get(&app.name)?;
+        let unit = RolloutUnit::of_trial(&verdict.trial)?;
+        let counts = verdict.trial == unit.trial(&update.id, plan.retries_at(&unit))
+            && verdicts.rights.as_ref().is_none_or(|it| it.may_judge(*node, app, &verdict.trial));
+        counts.then_some(Report { node: *node, unit, verdict })
+    });
+    without_outdated(reports.collect())
 }
 
 /// Drops the reports from before the last return of the version to their unit, except final failures. Their writer may be dead.

@@ -108,8 +108,14 @@ impl SitesOverview {
             }
             (_, SiteGate::Halted(failed)) if self.is_halted() => {
                 let sites = named(failed.iter().map(title).collect()).unwrap_or_default();
+                let mut halting = self.units.iter().filter(|one| failed.contains(&one.unit));
+                let advice = if halting.all(|one| one.update.runs()) {
+                    "; to continue without waiting for its successes there, deploy again"
+                } else {
+                    ""
+                };
                 format!(
-                    "no further site takes it, because it has failed at {sites}; runs at {count}"
+                    "no further site takes it, because it has failed at {sites}; runs at {count}{advice}"
                 )
             }
             (SitesPhase::Updating, SiteGate::Waiting(_)) => {

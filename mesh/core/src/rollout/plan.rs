@@ -10,7 +10,7 @@ use wattle_contracts::record::{
 use wattle_contracts::trust::UnixMillis;
 
 use super::begin::{affected, deadline, new_id};
-use super::gate::SiteGate;
+use super::gate::{SiteGate, reported_failures};
 use super::in_force::with_homes;
 use super::kept::version_id;
 use super::unit::{can_run, is_host, per_label, unit_of};
@@ -185,9 +185,7 @@ impl Rollouts {
             selected.map(|(labels, _)| unit_of(declared, &plan.label, labels)).collect();
         let Tally { mut failed, mut failed_values, .. } = self.tally(declared, update, &plan);
         // The report of a node that is off or gone may outlast its unit's failure.
-        if let SiteGate::Halted(units) = SiteGate::of(&self.verdicts, declared, update, &plan) {
-            failed.extend(units);
-        }
+        failed.extend(reported_failures(&self.verdicts, declared, update, &plan));
         failed.append(&mut failed_values);
         for unit in failed.into_iter().filter(|unit| only.is_empty() || selected.contains(unit)) {
             // The operator has asked for one trial outside the window, and not for every later one.

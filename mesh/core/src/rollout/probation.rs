@@ -140,7 +140,7 @@ impl Rollouts {
             // The other sites may wait for a handler that is hardly ever called.
             if trial.judging.is_judged {
                 self.wake(now.plus(Duration::from_millis(end.0.saturating_sub(wall.0))));
-            } else {
+            } else if !is_idle(verdict) {
                 verdict.probation.passed.extend(&all.retried);
             }
         }

@@ -7,10 +7,10 @@ mod situation;
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{AppName, ConfigName, Labels, NodeId};
+use wattle_contracts::id::{AppName, ConfigName, Labels};
 use wattle_contracts::record::{
-    App, ComponentSpec, FailedVersion, Hlc, PilotVerdict, PilotVerdicts, Record, RecordKey,
-    RolloutUnit, SiteVerdict, SiteVersion, TrialSubject, UpdateVerdict,
+    App, ComponentSpec, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit,
+    SiteVerdict, SiteVersion, TrialSubject, UpdateVerdict,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -281,33 +281,39 @@ impl SiteTrial {
         }
 
         let report = PilotVerdict { is_of_other_site: true, ..self.pilot_verdict(rollouts, app)? };
+        let update = self.app.update.as_deref()?;
+        let reported = stored(rollouts, app, &report).filter(|it| it.failure.is_some());
         if report.failure.is_some() {
-            let counts =
-                rollouts.hardening().is_some() || self.has_regressed(rollouts, app, &report);
-            let report = PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report };
+            // After a setback the unit has left the trial, and only the earlier report remembers it.
+            let outcome = self.setback.is_none().then(|| rollouts.outcome(app, update));
+            let failure = outcome.as_ref().and_then(Outcome::failure);
+            let counts = rollouts.hardening().is_some()
+                || reported.is_some()
+                || failure.is_some_and(|it| it.is_from_outcomes);
+            let doubted = failure.and_then(|it| it.doubt).map(|doubt| doubt.handler);
+            let handler = doubted.or(reported.and_then(|it| it.handler));
+            let report = PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), handler, ..report };
             return (counts && self.announces_failure).then_some(report);
         }
-        // A failure that was withdrawn must not go on halting the update. A node of 0.3 takes every report for a pilot's, and
-        // would wait for one that is not proven.
-        let is_outdated = |(node, all): (&NodeId, &PilotVerdicts)| {
-            all.apps.get(app).is_some_and(|it| {
-                it.trial == report.trial
-                    && it.failure.is_some()
-                    && (*node == rollouts.me || (it.is_provisional && it.returns < report.returns))
-            })
-        };
-        let is_withdrawn = rollouts.verdicts.pilots.iter().any(is_outdated);
-        is_withdrawn.then_some(PilotVerdict { is_proven: true, ..report })
-    }
 
-    /// Whether the failure in `report` is that of a handler which has succeeded in the previous version.
-    fn has_regressed(&self, rollouts: &Rollouts, app: &AppName, report: &PilotVerdict) -> bool {
-        if self.setback.is_some() {
-            // The unit has left the trial, and only the earlier report remembers it.
-            return stored(rollouts, app, report).is_some_and(|stored| stored.failure.is_some());
-        }
-        let outcome = self.app.update.as_deref().map(|update| rollouts.outcome(app, update));
-        outcome.as_ref().and_then(Outcome::failure).is_some_and(|failure| failure.is_from_outcomes)
+        // Neither a second trial nor other values prove anything by beginning, so a failure stands until the work succeeds.
+        let all = rollouts.probation_of(app, update);
+        let has_returned = |it: &PilotVerdict| {
+            it.is_provisional && it.returns < report.returns && all.retried.is_subset(&all.passed)
+        };
+        let is_withdrawn = if let Some(own) = reported {
+            let has_passed = own.handler.map_or(report.is_proven, |it| all.passed.contains(&it));
+            if !has_passed && !has_returned(own) {
+                return Some(own.clone());
+            }
+            true
+        } else {
+            // The node that has reported it may be dead.
+            let mut reports = rollouts.verdicts.pilots.values().filter_map(|it| it.apps.get(app));
+            reports.any(|it| it.trial == report.trial && has_returned(it))
+        };
+        // A node of 0.3 takes every report for a pilot's, and would wait for one that is not proven.
+        is_withdrawn.then_some(PilotVerdict { is_proven: true, ..report })
     }
 
     /// The result of the trial, as a pilot reports it.

@@ -5,6 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use wattle_contracts::record::{Handler, HttpRoute};
 use wattle_mesh_core::outcomes::Tally;
 
+use super::values::{set, taxed};
 use super::*;
 
 const HOUR: u64 = 3600;
@@ -16,7 +17,10 @@ fn seeds() -> RangeInclusive<u64> {
 }
 
 fn shop(version: u64) -> App {
-    let mut app = chain(version, 1);
+    with_route(chain(version, 1))
+}
+
+fn with_route(mut app: App) -> App {
     app.http.push(HttpRoute::from_pattern("till".parse().unwrap(), "/..."));
     app
 }
@@ -32,7 +36,9 @@ struct Trade {
     rate: (u64, u64),
     /// The nodes that get them.
     tills: RangeInclusive<usize>,
-    /// The share of the calls that version 2 fails by itself.
+    /// The variant that has the fault: version 2, with a tax rate if it reads one.
+    faulty: u64,
+    /// The share of the calls that it fails by itself.
     fault: f64,
     /// The times at which all calls fail, in seconds since the mesh began.
     outages: Vec<Range<u64>>,
@@ -48,7 +54,20 @@ impl Trade {
         let mut mesh = Chain::new(seed, first);
         mesh.policy.deadline_millis = UpdatePolicy::default().deadline_millis;
         mesh.deploy(shop(1), ALL, 10);
-        Self { mesh, rate, tills: 1..=2, fault, outages: Vec::new(), lost: 0 }
+        Self { mesh, rate, tills: 1..=2, faulty: 2, fault, outages: Vec::new(), lost: 0 }
+    }
+
+    /// A chain whose version 2 was rolled back for good in the north, because it fails with the tax rate 19. The south has
+    /// not heard of it.
+    fn with_wrong_tax(first: LabelSelector) -> Self {
+        let mut trade = Self { faulty: 1902, ..Self::new(1, first, (1, 1), 1.0) };
+        trade.mesh.deploy(with_route(taxed(1)), ALL, 30);
+        trade.mesh.cut.insert("south");
+        trade.mesh.deploy(with_route(taxed(2)), ALL, 10);
+        trade.sell_until(60, |trade| trade.north() == [1901; 2]);
+        trade.sell(900);
+        assert_eq!(trade.north(), [1901; 2]);
+        trade
     }
 
     fn now(&self) -> u64 {
@@ -60,7 +79,8 @@ impl Trade {
         for _ in 0..seconds.div_ceil(pause) {
             let till = self.mesh.rng.random_range(self.tills.clone());
             let is_out = self.outages.iter().any(|outage| outage.contains(&self.now()));
-            let fault = if self.mesh.nodes[till].serving == Some(2) { self.fault } else { 0.0 };
+            let fault =
+                if self.mesh.nodes[till].serving == Some(self.faulty) { self.fault } else { 0.0 };
             let mut sample = Tally::default();
             for _ in 0..calls {
                 let is_lost = !is_out && self.mesh.rng.random_bool(fault);
@@ -204,6 +224,63 @@ fn a_halt_that_a_dead_till_has_reported_ends_when_the_version_is_deployed_again(
 
     trade.mesh.deploy(shop(2), ALL, 30);
     assert_eq!(trade.mesh.versions()[3..5], [2, 2]);
+}
+
+#[test]
+fn a_corrected_value_ends_a_halt_only_once_the_handler_has_succeeded() {
+    let mut trade = Trade::with_wrong_tax(LabelSelector::new());
+    trade.mesh.cut.clear();
+    set(&mut trade.mesh, "north", ("tax", "20"), 60);
+    assert_eq!(trade.mesh.versions()[1..5], [2002, 2002, 1901, 1901]);
+
+    trade.sell(90);
+    assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+}
+
+#[test]
+fn a_changed_value_that_does_not_help_leaves_the_halt() {
+    let mut trade = Trade { faulty: 2002, ..Trade::with_wrong_tax(LabelSelector::new()) };
+    trade.mesh.cut.clear();
+    set(&mut trade.mesh, "north", ("tax", "20"), 60);
+    trade.sell(1500);
+    assert_eq!(trade.mesh.versions()[1..5], [2001, 2001, 1901, 1901]);
+    assert!(trade.mesh.nodes[3..5].iter().all(|node| !node.tried.contains(&1902)));
+}
+
+#[test]
+fn one_deployment_overrules_a_dead_till_whose_shop_has_corrected_its_value() {
+    for first in [LabelSelector::new(), cell("north")] {
+        let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(first) };
+        trade.mesh.stop(2);
+        trade.mesh.cut.clear();
+        set(&mut trade.mesh, "north", ("tax", "20"), 60);
+        trade.sell(60);
+        assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1901, 1901]);
+
+        trade.mesh.deploy(with_route(taxed(2)), ALL, 0);
+        trade.sell(120);
+        assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1902, 1902]);
+    }
+}
+
+#[test]
+fn a_halt_lasts_until_the_second_trial_is_passed() {
+    for fault in [1.0, 0.0] {
+        let mut trade = Trade::new(1, LabelSelector::new(), EACH_MINUTE, 1.0);
+        trade.mesh.cut.insert("south");
+        trade.mesh.deploy(shop(2), ALL, 30);
+        trade.sell_until(HOUR, |trade| trade.north() == [1, 1]);
+        trade.mesh.run(5);
+        trade.mesh.cut.clear();
+        trade.fault = fault;
+        trade.sell_until(HOUR, |trade| trade.north() == [2, 2]);
+        trade.mesh.run(30);
+        assert_eq!(trade.mesh.state("south"), SiteUpdate::Halted);
+
+        trade.sell(HOUR);
+        let has_tried = trade.mesh.nodes[3..5].iter().any(|node| node.tried.contains(&2));
+        assert_eq!(has_tried, fault == 0.0);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn reads(app: &mut App, value: &str, default: Option<&str>) {
 }
 
 /// A version whose tills read the tax rate of their site.
-fn taxed(version: u64) -> App {
+pub(super) fn taxed(version: u64) -> App {
     let mut app = chain(version, version);
     reads(&mut app, "tax", Some("19"));
     app
@@ -58,7 +58,7 @@ fn arrive_alone(mesh: &mut Chain, number: usize) {
 }
 
 /// Sets a value of a site, and lets `seconds` pass.
-fn set(mesh: &mut Chain, cell: &str, (name, value): (&str, &str), seconds: u64) {
+pub(super) fn set(mesh: &mut Chain, cell: &str, (name, value): (&str, &str), seconds: u64) {
     let key = SiteValues::key(&cell.parse().unwrap());
     let current = mesh.given(&key).and_then(SiteValues::of).map(|(_, current)| current);
     let mut values = current.clone().unwrap_or_default().values;
