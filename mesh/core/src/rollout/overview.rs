@@ -108,8 +108,10 @@ impl SitesOverview {
             }
             (_, SiteGate::Halted(failed)) if self.is_halted() => {
                 let sites = named(failed.iter().map(title).collect()).unwrap_or_default();
-                let mut halting = self.units.iter().filter(|one| failed.contains(&one.unit));
-                let advice = if halting.all(|one| one.update.runs()) {
+                let runs = |unit: &RolloutUnit| {
+                    self.units.iter().any(|one| one.unit == *unit && one.update.runs())
+                };
+                let advice = if failed.iter().all(runs) {
                     "; to continue without waiting for its successes there, deploy again"
                 } else {
                     ""

@@ -136,12 +136,15 @@ impl Rollouts {
         trial.judging.is_compared = is_comparable(declared, work.older_nodes) && !is_idle(verdict);
         trial.judging.is_judged =
             trial.judging.is_compared && is_open && outcome.failure().is_none() && wall < end;
-        if outcome == Outcome::Done && !all.retried.is_subset(&all.passed) {
+        let reported = self.verdicts.pilots.get(&self.me).and_then(|own| own.apps.get(&app.name));
+        let mut awaited = all.retried.clone();
+        awaited.extend(reported.and_then(|it| it.handler));
+        if outcome == Outcome::Done && !awaited.is_subset(&all.passed) {
             // The other sites may wait for a handler that is hardly ever called.
             if trial.judging.is_judged {
                 self.wake(now.plus(Duration::from_millis(end.0.saturating_sub(wall.0))));
             } else if !is_idle(verdict) {
-                verdict.probation.passed.extend(&all.retried);
+                verdict.probation.passed.extend(awaited);
             }
         }
 

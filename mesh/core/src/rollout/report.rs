@@ -244,6 +244,12 @@ impl SiteReport<'_> {
         })
     }
 
+    /// Whether the failure at a site with these nodes keeps others from beginning the update.
+    pub fn halts_others<'n>(&self, nodes: impl IntoIterator<Item = &'n Labels>) -> bool {
+        let SiteGate::Halted(failed) = &self.gate else { return false };
+        nodes.into_iter().any(|labels| failed.contains(&unit_of(self.app, self.label, labels)))
+    }
+
     /// The reason why the new values of the site `id` have failed with the version that it runs, if they have. That need
     /// not be the newest version.
     pub fn failed_values(&self, id: &str) -> Option<String> {

@@ -298,9 +298,10 @@ impl SiteTrial {
 
         // Neither a second trial nor other values prove anything by beginning, so a failure stands until the work succeeds.
         let all = rollouts.probation_of(app, update);
-        let has_returned = |it: &PilotVerdict| {
-            it.is_provisional && it.returns < report.returns && all.retried.is_subset(&all.passed)
-        };
+        if !all.retried.is_subset(&all.passed) {
+            return reported.cloned();
+        }
+        let has_returned = |it: &PilotVerdict| it.is_provisional && it.returns < report.returns;
         let is_withdrawn = if let Some(own) = reported {
             let has_passed = own.handler.map_or(report.is_proven, |it| all.passed.contains(&it));
             if !has_passed && !has_returned(own) {
@@ -329,7 +330,8 @@ impl SiteTrial {
         }
 
         let probation = rollouts.probation_of(app, update);
-        let has_run = !update.policy.has_pilot_run() || rollouts.is_piloted(app, update);
+        let has_run =
+            !self.is_pilot() || !update.policy.has_pilot_run() || rollouts.is_piloted(app, update);
         report.returns = probation.returns;
         let outcome = match (self.target.subject, rollouts.outcome(app, update)) {
             (TrialSubject::Values, _) => {

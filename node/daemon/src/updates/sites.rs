@@ -125,10 +125,15 @@ pub(crate) fn site_findings(
         for ((label, site), nodes) in sites {
             let state = report.at(nodes.iter().map(|node| (node.id, &node.about.labels)));
             let Some(state) = state else { continue };
-            let is_retried = matches!(state, SiteUpdate::Done | SiteUpdate::Updating)
-                && report.is_on_second_trial(nodes.iter().map(|node| &node.about.labels));
+            let labels = || nodes.iter().map(|node| &node.about.labels);
+            let is_back = matches!(state, SiteUpdate::Done | SiteUpdate::Updating);
             let finding = match state.reason() {
-                _ if is_retried => second_trial(),
+                _ if is_back && report.is_on_second_trial(labels()) => second_trial(),
+                _ if is_back && report.halts_others(labels()) => {
+                    let text = "has the new version again, but no further site takes it until the work that \
+                                failed here has succeeded, or you deploy again";
+                    HealthFinding::new(FindingLevel::Warning, UpdateFailed, text)
+                }
                 _ if state == SiteUpdate::Done => continue,
                 Some(why) => {
                     HealthFinding::new(FindingLevel::Warning, UpdateFailed, state.to_string())

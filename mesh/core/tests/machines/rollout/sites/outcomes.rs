@@ -238,6 +238,17 @@ fn a_corrected_value_ends_a_halt_only_once_the_handler_has_succeeded() {
 }
 
 #[test]
+fn a_halt_ends_with_the_judging_of_a_corrected_value() {
+    let mut trade = Trade::with_wrong_tax(LabelSelector::new());
+    trade.mesh.cut.clear();
+    set(&mut trade.mesh, "north", ("tax", "20"), 60);
+    trade.mesh.idle(PROBATION_TIME.as_secs() - HOUR);
+    assert_eq!(trade.mesh.state("south"), SiteUpdate::Halted);
+    trade.mesh.idle(2 * HOUR);
+    assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+}
+
+#[test]
 fn a_changed_value_that_does_not_help_leaves_the_halt() {
     let mut trade = Trade { faulty: 2002, ..Trade::with_wrong_tax(LabelSelector::new()) };
     trade.mesh.cut.clear();
