@@ -121,6 +121,11 @@ impl Comparison {
         }
     }
 
+    /// Whether it began before the handlers of the version before `update` were known.
+    pub(super) fn lacks_previous(&self, update: &Update) -> bool {
+        self.previous.is_empty() && update.previous.handlers().next().is_some()
+    }
+
     /// Reads the calls since the last step. Returns the number of successes of the new version among them.
     pub(super) fn observe(
         &mut self,

@@ -122,8 +122,17 @@ fn current_reports<'a>(
     without_outdated(reports.collect())
 }
 
-/// Drops the reports from before the last return of the version to their unit, except final failures. Their writer may be dead.
+/// Drops the failures of handlers that have passed since, and the reports from before the last return of the version to their
+/// unit, except final failures. Their writer may be dead.
 fn without_outdated(mut reports: Vec<Report<'_>>) -> Vec<Report<'_>> {
+    let withdrawals = reports.iter().filter(|it| it.verdict.failure.is_none());
+    let passed: BTreeSet<_> =
+        withdrawals.filter_map(|it| Some((it.unit.clone(), it.verdict.handler?))).collect();
+    reports.retain(|Report { unit, verdict, .. }| {
+        let handler = verdict.failure.as_ref().and(verdict.handler);
+        handler.is_none_or(|handler| !passed.contains(&(unit.clone(), handler)))
+    });
+
     let mut returns = BTreeMap::<RolloutUnit, u32>::new();
     for report in reports.iter().filter(|it| it.verdict.returns > 0) {
         let most = returns.entry(report.unit.clone()).or_default();

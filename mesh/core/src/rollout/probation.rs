@@ -114,6 +114,8 @@ impl Rollouts {
         }
 
         let calls = (&app.name, work.outcomes);
+        // A new machine may learn only later which version its site ran before.
+        trial.judging.comparison.take_if(|it| it.lacks_previous(update));
         let comparison = trial
             .judging
             .comparison
@@ -138,12 +140,13 @@ impl Rollouts {
             trial.judging.is_compared && is_open && outcome.failure().is_none() && wall < end;
         let reported = self.verdicts.pilots.get(&self.me).and_then(|own| own.apps.get(&app.name));
         let mut awaited = all.retried.clone();
+        let reported = reported.filter(|it| it.failure.is_some() && trial.judging.is_compared);
         awaited.extend(reported.and_then(|it| it.handler));
         if outcome == Outcome::Done && !awaited.is_subset(&all.passed) {
             // The other sites may wait for a handler that is hardly ever called.
             if trial.judging.is_judged {
                 self.wake(now.plus(Duration::from_millis(end.0.saturating_sub(wall.0))));
-            } else if !is_idle(verdict) {
+            } else if !is_idle(verdict) && !site.is_some_and(SiteTrial::is_first) {
                 verdict.probation.passed.extend(awaited);
             }
         }

@@ -144,7 +144,7 @@ impl fmt::Display for SiteUpdate {
             Self::Unseen => "has not seen the update yet",
             Self::AwaitsWindow(next) => return write!(f, "{next}"),
             Self::Withheld => "skips the update, which has failed at a pilot",
-            Self::Halted => "skips the update, which has failed at other sites",
+            Self::Halted => "does not begin the update, which has failed elsewhere",
             Self::AwaitsPilots => "waits for the pilots",
             Self::Excluded => "keeps its version, because the update is confined to other sites",
             Self::Done => "updated",
@@ -246,8 +246,12 @@ impl SiteReport<'_> {
 
     /// Whether the failure at a site with these nodes keeps others from beginning the update.
     pub fn halts_others<'n>(&self, nodes: impl IntoIterator<Item = &'n Labels>) -> bool {
-        let SiteGate::Halted(failed) = &self.gate else { return false };
-        nodes.into_iter().any(|labels| failed.contains(&unit_of(self.app, self.label, labels)))
+        let mut units = nodes.into_iter().map(|labels| unit_of(self.app, self.label, labels));
+        match &self.gate {
+            SiteGate::Halted(failed) => units.any(|unit| failed.contains(&unit)),
+            SiteGate::Closed(pilot, _) => units.any(|unit| unit == *pilot),
+            SiteGate::Open | SiteGate::Confined | SiteGate::Waiting(_) => false,
+        }
     }
 
     /// The reason why the new values of the site `id` have failed with the version that it runs, if they have. That need

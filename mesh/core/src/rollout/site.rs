@@ -302,19 +302,22 @@ impl SiteTrial {
             return reported.cloned();
         }
         let has_returned = |it: &PilotVerdict| it.is_provisional && it.returns < report.returns;
-        let is_withdrawn = if let Some(own) = reported {
-            let has_passed = own.handler.map_or(report.is_proven, |it| all.passed.contains(&it));
-            if !has_passed && !has_returned(own) {
-                return Some(own.clone());
+        let passed = |it: &PilotVerdict| it.handler.filter(|handler| all.passed.contains(handler));
+        let has_ended = |it: &&PilotVerdict| has_returned(it) || passed(it).is_some();
+        let ended = match reported {
+            Some(own) if has_ended(&own) || (own.handler.is_none() && report.is_proven) => own,
+            Some(own) => return Some(own.clone()),
+            None => {
+                // The node that has reported it may be dead.
+                let others = rollouts.verdicts.pilots.values().filter_map(|it| it.apps.get(app));
+                let failures = others.filter(|it| it.trial == report.trial && it.failure.is_some());
+                let ended = failures.filter(has_ended).max_by_key(|it| passed(it));
+                let Some(ended) = ended else { return stored(rollouts, app, &report).cloned() };
+                ended
             }
-            true
-        } else {
-            // The node that has reported it may be dead.
-            let mut reports = rollouts.verdicts.pilots.values().filter_map(|it| it.apps.get(app));
-            reports.any(|it| it.trial == report.trial && has_returned(it))
         };
         // A node of 0.3 takes every report for a pilot's, and would wait for one that is not proven.
-        is_withdrawn.then_some(PilotVerdict { is_proven: true, ..report })
+        Some(PilotVerdict { is_proven: true, handler: passed(ended), ..report })
     }
 
     /// The result of the trial, as a pilot reports it.

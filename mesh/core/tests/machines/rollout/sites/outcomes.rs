@@ -259,19 +259,37 @@ fn a_changed_value_that_does_not_help_leaves_the_halt() {
 }
 
 #[test]
-fn one_deployment_overrules_a_dead_till_whose_shop_has_corrected_its_value() {
-    for first in [LabelSelector::new(), cell("north")] {
-        let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(first) };
+fn the_successes_at_one_till_end_the_halt_that_a_dead_one_has_reported() {
+    for is_replaced in [false, true] {
+        let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(LabelSelector::new()) };
         trade.mesh.stop(2);
-        trade.mesh.cut.clear();
         set(&mut trade.mesh, "north", ("tax", "20"), 60);
-        trade.sell(60);
-        assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1901, 1901]);
+        if is_replaced {
+            trade.mesh.replace(1);
+            trade.mesh.run(30);
+        }
+        assert_eq!(trade.mesh.state("south"), SiteUpdate::Halted, "{is_replaced}");
 
-        trade.mesh.deploy(with_route(taxed(2)), ALL, 0);
-        trade.sell(120);
-        assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1902, 1902]);
+        trade.sell(60);
+        set(&mut trade.mesh, "north", ("tax", "21"), 60);
+        trade.mesh.cut.clear();
+        trade.mesh.run(60);
+        assert_eq!(trade.mesh.versions()[1..5], [2102, 0, 1902, 1902]);
     }
+}
+
+#[test]
+fn one_deployment_overrules_a_dead_till_of_a_pilot_that_has_corrected_its_value() {
+    let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(cell("north")) };
+    trade.mesh.stop(2);
+    trade.mesh.cut.clear();
+    set(&mut trade.mesh, "north", ("tax", "20"), 60);
+    trade.sell(60);
+    assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1901, 1901]);
+
+    trade.mesh.deploy(with_route(taxed(2)), ALL, 0);
+    trade.sell(120);
+    assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1902, 1902]);
 }
 
 #[test]
@@ -292,6 +310,18 @@ fn a_halt_lasts_until_the_second_trial_is_passed() {
         let has_tried = trade.mesh.nodes[3..5].iter().any(|node| node.tried.contains(&2));
         assert_eq!(has_tried, fault == 0.0);
     }
+}
+
+#[test]
+fn a_machine_that_joins_during_a_second_trial_judges_the_version_too() {
+    let mut trade = Trade { tills: 1..=1, ..Trade::new(1, LabelSelector::new(), EACH_MINUTE, 1.0) };
+    trade.mesh.deploy(shop(2), ALL, 30);
+    trade.sell_until(HOUR, |trade| trade.north() == [1, 1]);
+    trade.sell_until(HOUR, |trade| trade.north() == [2, 2]);
+    trade.mesh.replace(2);
+    trade.mesh.run(30);
+    trade.tills = 2..=2;
+    trade.sell_until(HOUR, Trade::is_rolled_back_for_good);
 }
 
 #[test]
