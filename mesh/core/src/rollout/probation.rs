@@ -140,7 +140,9 @@ impl Rollouts {
             trial.judging.is_compared && is_open && outcome.failure().is_none() && wall < end;
         let reported = self.verdicts.pilots.get(&self.me).and_then(|own| own.apps.get(&app.name));
         let mut awaited = all.retried.clone();
-        let reported = reported.filter(|it| it.failure.is_some() && trial.judging.is_compared);
+        // Time clears only a handler that has stopped failing.
+        let may_expire = trial.judging.is_compared && all.returns == 0;
+        let reported = reported.filter(|it| it.failure.is_some() && may_expire);
         awaited.extend(reported.and_then(|it| it.handler));
         if outcome == Outcome::Done && !awaited.is_subset(&all.passed) {
             // The other sites may wait for a handler that is hardly ever called.

@@ -130,8 +130,8 @@ pub(crate) fn site_findings(
             let finding = match state.reason() {
                 _ if is_back && report.is_on_second_trial(labels()) => second_trial(),
                 _ if is_back && report.halts_others(labels()) => {
-                    let text = "has the new version again, but its earlier failure still holds back the \
-                                other sites; see: wattle help failed-update";
+                    let text = "has the new version again, but its earlier failure stands, so no further \
+                                site would begin it; see: wattle help failed-update";
                     HealthFinding::new(FindingLevel::Warning, UpdateFailed, text)
                 }
                 _ if state == SiteUpdate::Done => continue,

@@ -249,6 +249,17 @@ fn a_halt_ends_with_the_judging_of_a_corrected_value() {
 }
 
 #[test]
+fn no_time_ends_the_halt_of_a_version_that_fails_with_every_value() {
+    let mut trade = Trade::with_wrong_tax(LabelSelector::new());
+    set(&mut trade.mesh, "north", ("tax", "20"), 60);
+    set(&mut trade.mesh, "north", ("tax", "21"), 60);
+    trade.outages.push(trade.now()..u64::MAX);
+    trade.sell(60);
+    trade.mesh.idle(PROBATION_TIME.as_secs() + HOUR);
+    assert_eq!((trade.north(), trade.mesh.state("south")), ([2102; 2], SiteUpdate::Halted));
+}
+
+#[test]
 fn a_changed_value_that_does_not_help_leaves_the_halt() {
     let mut trade = Trade { faulty: 2002, ..Trade::with_wrong_tax(LabelSelector::new()) };
     trade.mesh.cut.clear();
