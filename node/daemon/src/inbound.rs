@@ -250,7 +250,7 @@ impl InboundDispatcher {
             Protocol::Parcels => self.state.parcels().serve(caller, &payload).map(Reply::new),
             Protocol::Questions => {
                 let origin = Box::pin(self.authorizer.admit(from, &mut header)).await?.origin;
-                Box::pin(self.questions.serve_question(origin, &header.route, payload, body)).await
+                Box::pin(self.questions.serve_question(origin, &header, payload, body)).await
             }
             Protocol::Replicas => Box::pin(self.replicas.serve(caller, payload, body)).await,
             Protocol::RestorePoints => self.data.serve_point(caller, payload, body).await,

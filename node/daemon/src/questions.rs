@@ -14,7 +14,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::Semaphore;
 use wattle_contracts::audit::AuditEvent;
-use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof};
+use wattle_contracts::call::{
+    CallError, CallHeader, CallRoute, Encoding, ErrorKind, OperatorCallProof,
+};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
@@ -281,10 +283,11 @@ impl QuestionService {
     pub(crate) async fn serve_question(
         &self,
         from: NodeId,
-        route: &CallRoute,
+        header: &CallHeader,
         payload: Bytes,
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
+        let route = &header.route;
         let (payload, _permit) = match body {
             Some(body) => {
                 let permit = LARGE_QUESTIONS.acquire().await;
@@ -295,7 +298,7 @@ impl QuestionService {
         let payload = &*payload;
         let proof = (route.encoding == Encoding::Signed).then(|| OperatorCallProof::read(payload));
         let arguments = match route.encoding {
-            Encoding::Signed => self.authorizer.authorize_operator_call(route, payload)?,
+            Encoding::Signed => self.authorizer.authorize_operator_call(header, payload).await?,
             _ => std::str::from_utf8(payload).map_err(|_| {
                 CallError::new(ErrorKind::Internal, "the arguments are not valid UTF-8")
             })?,
@@ -334,7 +337,13 @@ impl QuestionService {
         }
         self.state.await_versions(&[to]).await;
         self.check_answers(to)?;
+        if signed.is_some() && !self.state.has_operators() {
+            // A node that has just joined does not know yet that the other requires the signature.
+            self.state.mesh_started()?.fetch_records(ANSWER_TIMEOUT).await;
+        }
+
         let needs_records = acts_on_declaration(&question);
+        let operator = signed.as_ref().map(|proof| proof.key);
         let (encoding, payload) = match (self.state.has_operators(), signed) {
             (false, _) => (Encoding::Wave, question.arguments.into_bytes()),
             (true, Some(proof)) => {
@@ -346,7 +355,7 @@ impl QuestionService {
             (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
         };
         if needs_records {
-            Box::pin(self.stores.await_records_on(to, &question.target)).await;
+            Box::pin(self.stores.await_records_on(to, &question.target, operator)).await;
         }
 
         let upload = Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);

@@ -1,5 +1,6 @@
-//! Store commands that follow a change of the app which one of their nodes has not stored yet.
+//! Commands that follow a change of the app or of the operators which one of their nodes has not stored yet.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use tokio::time::sleep;
 use wattle_tests::disk::{FrozenDisk, SmallDisk};
 use wattle_tests::node::meet;
 use wattle_tests::requirement::{block_devices, programs};
-use wattle_tests::wait::PATIENCE;
-use wattle_tests::{TestMesh, TestNode, Up};
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{Operator, TestMesh, TestNode, Up};
 
 const STORE: &str = "shop/data";
 
@@ -158,6 +159,61 @@ async fn the_store_of_a_site_is_used_and_moved_again_right_after_a_move() {
             shop.desk.verb(["store", "mv", STORE, "--to", to]).await.ok();
             shop.has_value(STORE).await;
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_new_operator_reads_a_store_whose_node_has_not_stored_their_right_yet() {
+    let test = "a_new_operator_reads_a_store_whose_node_has_not_stored_their_right_yet";
+    let Some(shop) = Shop::start(test, "old").await else { return };
+    shop.create().await;
+
+    let ann = Operator::new(&shop.mesh, "ann").await;
+    let bob = Operator::new(&shop.mesh, "bob").await;
+    let add = async |who: &Operator, right: &str| {
+        let (key, by) = (who.public(), shop.mesh.key().display());
+        shop.mesh.run(&shop.desk, &format!("operator add {key} {right} --key {by}")).await.ok();
+    };
+    let read = async |key: &str| {
+        let line = format!("kv get {STORE} receipts --operator-key {key}");
+        shop.mesh.run(&shop.desk, &line).await
+    };
+
+    let frozen = shop.disk.freeze();
+    add(&ann, "--name ann --admin").await;
+    thawing(frozen, async { assert_eq!(read("ann.key").await.ok().trim(), "9") }).await;
+
+    add(&bob, "--name bob --app other").await;
+    let why = read("bob.key").await.refused();
+    assert!(why.contains("only has the role deployer of other"), "{why}");
+
+    let frozen = shop.disk.freeze();
+    add(&bob, "--name bob --app shop").await;
+    thawing(frozen, async { assert_eq!(read("bob.key").await.ok().trim(), "9") }).await;
+}
+
+#[tokio::test]
+async fn a_new_operator_calls_a_component_whose_node_has_not_stored_their_right_yet() {
+    let test = "a_new_operator_calls_a_component_whose_node_has_not_stored_their_right_yet";
+    let Some(shop) = Shop::start(test, "old").await else { return };
+    shop.mesh.signed("echo").await;
+    let echo = "[component.echo]\nwasm = \"echo.wasm\"\non = { name = \"old\" }";
+    shop.desk.run(&shop.manifest(echo), "shop/echo", &shop.old).await;
+
+    // The node waits only briefly, which a busy machine may exceed. So each round has its own operator.
+    let round = Cell::new(0);
+    eventually("a first call succeeds", PATIENCE, async || {
+        let name = format!("operator-{}", round.replace(round.get() + 1));
+        let frozen = shop.disk.freeze();
+        Operator::added(&shop.mesh, (&shop.desk, shop.mesh.key()), &name, &["--admin"]).await;
+
+        let line = format!("call shop/echo echo [1] --operator-key {name}.key");
+        let (answer, ()) = tokio::join!(shop.mesh.run(&shop.desk, &line), async move {
+            sleep(HANG / 2).await;
+            drop(frozen);
+        });
+        holds(answer.stdout.trim() == "[1]", answer)
     })
     .await;
 }

@@ -160,9 +160,19 @@ pub fn check_gateway_node(
 /// The time for which a denied call with `time_left` waits to be granted, if it does. The caller's
 /// node may have learned of a link, or started a component, just before the callee's node does.
 pub fn propagation_wait(denial: &Denial, now: Time, time_left: Duration) -> Option<Duration> {
+    (!matches!(denial.rule, Rule::Operator | Rule::Site))
+        .then(|| propagation_time(now).min(time_left))
+}
+
+/// The time for which a call with `time_left` waits for the record of an operator whom this node has never heard of. The
+/// rest of the time is for the refusal to reach the caller.
+pub fn operator_wait(now: Time, time_left: Duration) -> Duration {
+    propagation_time(now).min(time_left / 2)
+}
+
+fn propagation_time(now: Time) -> Duration {
     let is_starting = now.elapsed() < PROPAGATION_TIME_AT_START;
-    let wait = if is_starting { PROPAGATION_TIME_AT_START } else { PROPAGATION_TIME };
-    (!matches!(denial.rule, Rule::Operator | Rule::Site)).then(|| wait.min(time_left))
+    if is_starting { PROPAGATION_TIME_AT_START } else { PROPAGATION_TIME }
 }
 
 /// The circumstances of an operator's call.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use wattle_contracts::id::{AppName, CellName, NodeId, OperatorKey};
-use wattle_contracts::record::{Revoked, Version};
+use wattle_contracts::record::{RecordKey, Revoked, SiteOperator, Version};
 
 use super::{OperatorGrant, Rights};
 
@@ -131,6 +131,19 @@ impl Rights {
     /// The version of the record that states the present right of `key`, other than an admin's.
     pub fn granted_in(&self, key: &OperatorKey) -> Option<Version> {
         self.grant(key).map(|grant| grant.version)
+    }
+
+    /// Whether a record with `key` may change the role of `operator`. A key rotation makes a key that of the authority.
+    pub fn affects_role(key: &RecordKey, operator: OperatorKey) -> bool {
+        match key {
+            RecordKey::KeyRotation(_) => true,
+            RecordKey::Admin(named)
+            | RecordKey::Operator(named)
+            | RecordKey::Revocation(Revoked::Admin(named) | Revoked::Operator(named)) => {
+                *named == operator
+            }
+            _ => SiteOperator::operator_of(key) == Some(operator),
+        }
     }
 
     pub(super) fn grant(&self, key: &OperatorKey) -> Option<&OperatorGrant> {

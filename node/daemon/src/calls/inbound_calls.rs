@@ -96,7 +96,7 @@ impl CallRouter {
             Encoding::Wave | Encoding::Signed => {
                 let arguments = match header.route.encoding {
                     Encoding::Signed => {
-                        self.authorizer.authorize_operator_call(&header.route, &payload)?
+                        self.authorizer.authorize_operator_call(header, &payload).await?
                     }
                     _ => std::str::from_utf8(&payload).map_err(|_| {
                         CallError::new(ErrorKind::Internal, "the arguments are not valid UTF-8")

@@ -123,7 +123,7 @@ impl Move {
         let last = match end {
             End::Moved => {
                 // It serves only once it has the record.
-                self.stores.await_records_on(to, store).await;
+                self.stores.await_records_on(to, store, None).await;
                 MoveStatus::Moved { to }
             }
             End::Stayed if self.is_resumable => MoveStatus::Failed {

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{ComponentId, NodeId, OperatorKey};
 use wattle_contracts::record::{RecordKey, StoreInstance, Version};
 use wattle_mesh_core::desired_state::app_of;
+use wattle_mesh_core::rights::Rights;
 
 use super::StoreAdmin;
 use super::home_lookup::answers_transfers;
@@ -26,18 +27,23 @@ const MIN_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 impl StoreAdmin {
-    /// Waits until `node` has the records about `store` that this node has now.
+    /// Waits until `node` has the records about `store`, and about the `operator` who asks, that this node has now.
     ///
     /// It never fails: a node whose disk is full takes no records, and must still get the commands that free it. That node's
     /// own checks decide then, as they do on a node before Wattle 0.4.
-    pub async fn await_records_on(&self, node: NodeId, store: &ComponentId) {
+    pub async fn await_records_on(
+        &self,
+        node: NodeId,
+        store: &ComponentId,
+        operator: Option<OperatorKey>,
+    ) {
         let Ok(client) = self.state.client() else { return };
         self.state.await_versions(&[node]).await;
         if !answers_transfers(&self.state, node) || !self.state.reads_0_4(node) {
             return;
         }
 
-        let question = Transfer::HasRecords { versions: self.versions_for(node, store) };
+        let question = Transfer::HasRecords { versions: self.versions_for(node, store, operator) };
         let until = Instant::now() + self.state.timeout(node, PROPAGATION_TIMEOUT);
         let mut interval = MIN_INTERVAL;
         loop {
@@ -68,12 +74,20 @@ impl StoreAdmin {
             .all(|(key, version)| records.get(key).is_some_and(|own| own.version >= *version))
     }
 
-    /// The versions of the records that declare `store` and its links, and of the claims to it at the site of `node`.
-    fn versions_for(&self, node: NodeId, store: &ComponentId) -> Vec<(RecordKey, Version)> {
+    /// The versions of the records that declare `store` and its links, of the claims to it at the site of `node`, and of
+    /// those that decide the role of `operator`.
+    fn versions_for(
+        &self,
+        node: NodeId,
+        store: &ComponentId,
+        operator: Option<OperatorKey>,
+    ) -> Vec<(RecordKey, Version)> {
         let desired = self.refresher.fresh_desired_state();
         let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
         let declarations = records.iter().filter(|record| {
-            app_of(&record.key) == Some(&store.app) && !matches!(record.key, RecordKey::Config(_))
+            let key = &record.key;
+            (app_of(key) == Some(&store.app) && !matches!(key, RecordKey::Config(_)))
+                || operator.is_some_and(|operator| Rights::affects_role(key, operator))
         });
 
         // The claims of another site may never go there.

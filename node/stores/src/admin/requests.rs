@@ -34,7 +34,7 @@ impl StoreAdmin {
         request: MoveStore,
     ) -> Result<mpsc::Receiver<MoveStatus>> {
         let (to, name) = (request.to, store.to_string());
-        self.await_records_on(to, store).await;
+        self.await_records_on(to, store, None).await;
 
         let desired = self.refresher.fresh_desired_state();
         if is_replicated(&desired, store) {

@@ -192,6 +192,14 @@ fn a_denied_call_waits_for_records_unless_it_is_an_operators() {
 }
 
 #[test]
+fn the_wait_for_an_unknown_operator_leaves_time_for_the_refusal() {
+    let seconds = Duration::from_secs;
+    let wait = |uptime, left| operator_wait(Time::since_start(seconds(uptime)), seconds(left));
+    assert_eq!(wait(10, 30), PROPAGATION_TIME);
+    assert_eq!(wait(0, 6), seconds(3));
+}
+
+#[test]
 fn a_gateway_call_comes_from_a_node_with_a_gateway_or_from_another_cell() {
     let (node, plain) = (NodeId::from_bytes([1; 32]), About::default());
     let gateway = About { http: Some("127.0.0.1:80".into()), ..About::default() };

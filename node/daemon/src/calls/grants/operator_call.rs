@@ -2,32 +2,39 @@
 //! node.
 
 use std::sync::PoisonError;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use wattle_contracts::audit::AuditEvent;
-use wattle_contracts::call::{CallError, CallRoute, OperatorCall, OperatorCallProof};
-use wattle_contracts::record::{Denial, Rule};
+use wattle_contracts::call::{CallError, CallHeader, CallRoute, OperatorCall, OperatorCallProof};
+use wattle_contracts::id::OperatorKey;
+use wattle_contracts::record::{Denial, Revoked, Rule};
 use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::authorization::ingress::operator_wait;
 use wattle_mesh_core::authorization::operators::{DataUse, Requester};
-use wattle_mesh_net::WallClock;
+use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_base::rpc::Protocol;
 
 use super::{CallAuthorizer, End};
 
 impl CallAuthorizer {
     /// Verifies a call that an operator has signed for this node, and returns its arguments.
-    pub(crate) fn authorize_operator_call<'p>(
+    pub(crate) async fn authorize_operator_call<'p>(
         &self,
-        route: &CallRoute,
+        header: &CallHeader,
         payload: &'p [u8],
     ) -> Result<&'p str, CallError> {
-        self.check_operator_call(route, payload)
+        let route = &header.route;
+        self.check_operator_call(route, payload, header.time_left)
+            .await
             .map_err(|why| self.denied_route(End::In, route, &Denial::new(Rule::Operator, why)))
     }
 
-    fn check_operator_call<'p>(
+    async fn check_operator_call<'p>(
         &self,
         route: &CallRoute,
         payload: &'p [u8],
+        time_left: Duration,
     ) -> Result<&'p str, String> {
         let (proof, arguments) =
             OperatorCallProof::read(payload).map_err(|error| error.to_string())?;
@@ -44,6 +51,7 @@ impl CallAuthorizer {
         if !proof.proves(&asks) {
             return Err(format!("{key} has not signed this call for this node"));
         }
+        await_operator(mesh, key, operator_wait(self.state.now(), time_left)).await;
 
         // A question has a rule of its own, which is checked once its arguments are read.
         let is_question = Protocol::of(route) == Some(Protocol::Questions);
@@ -70,4 +78,14 @@ impl CallAuthorizer {
         }
         Ok(arguments)
     }
+}
+
+/// Waits at most `limit` for any record about `key`. A call overtakes that of a new operator, or those of a new node.
+async fn await_operator(mesh: &Mesh, key: OperatorKey, limit: Duration) {
+    let mut records = mesh.watch_records();
+    let arrival = async {
+        while !mesh.rights().knows(&Revoked::Operator(key)) && records.changed().await.is_ok() {}
+    };
+    // The check that follows refuses a key that is still unknown.
+    let _ = timeout(limit, arrival).await;
 }
