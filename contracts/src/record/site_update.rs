@@ -234,7 +234,7 @@ pub struct PilotVerdict {
     /// Whether that failure is provisional.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_provisional: bool,
-    /// The handler that has regressed, at a site that is no pilot. Its successes end the failure.
+    /// The handler that has regressed. Its successes end the failure, and it is then named without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handler: Option<super::HandlerKey>,
     /// The number of times that the version has [returned](super::Probation::returns) there.

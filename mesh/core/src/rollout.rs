@@ -57,8 +57,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, PilotVerdicts, ProviderSpec, Record, SiteClosing, SiteRecord as _,
-    Update, UpdateVerdict, UpdateVerdicts,
+    App, ComponentSpec, Hlc, PilotVerdict, PilotVerdicts, ProviderSpec, Record, SiteClosing,
+    SiteRecord as _, Update, UpdateVerdict, UpdateVerdicts,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -494,10 +494,9 @@ impl Rollouts {
     fn report_as_pilot(&mut self, now: Time, out: &mut Vec<Output>) {
         let reports = self.sites.iter();
         let apps =
-            reports.filter_map(|(app, site)| Some((app.clone(), site.public_verdict(self, app)?)));
+            reports.filter_map(|(app, site)| Some((app.clone(), site.public_verdict(self)?)));
         let report = PilotVerdicts { apps: apps.collect() };
-        let stored = |app: &AppName| self.verdicts.pilots.get(&self.me)?.apps.get(app);
-        if report.apps.iter().all(|(app, verdict)| stored(app) == Some(verdict)) {
+        if report.apps.iter().all(|(app, verdict)| self.own_report(app) == Some(verdict)) {
             self.piloting = None;
             return;
         }
@@ -510,6 +509,11 @@ impl Rollouts {
         };
         self.piloting = Some((report, again));
         self.wake(again);
+    }
+
+    /// This node's report to all sites, as the records have it.
+    fn own_report(&self, app: &AppName) -> Option<&PilotVerdict> {
+        self.verdicts.pilots.get(&self.me)?.apps.get(app)
     }
 
     fn trial(&self, app: &AppName, update: &Update) -> Option<&Trial> {

@@ -12,6 +12,9 @@ use super::report::SiteUpdate;
 /// Maximum number of sites that a summary names.
 const MAX_NAMED: usize = 3;
 
+/// The advice for a failure that stops the rollout, although its site runs the version again.
+const WITHOUT_WAITING: &str = "; to continue without waiting for its successes there, deploy again";
+
 /// One unit in a [`SitesOverview`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitStatus {
@@ -92,8 +95,15 @@ impl SitesOverview {
         let reason = |why: &str| if with_reasons { format!(": {why}") } else { String::new() };
         let (done, all) = (self.done(), self.units.len());
         let count = format!("{done} of {all} {}", if all == 1 { "site" } else { "sites" });
+        let runs = |unit: &RolloutUnit| {
+            self.units.iter().any(|one| one.unit == *unit && one.update.runs())
+        };
         let mut parts = vec![match (self.phase, &self.gate) {
             (SitesPhase::Done, _) => return "updated".into(),
+            (_, SiteGate::Closed(pilot, _)) if runs(pilot) => format!(
+                "no other site takes it, because it has failed at the pilot {}, which runs it again{WITHOUT_WAITING}",
+                title(pilot)
+            ),
             (_, SiteGate::Closed(pilot, why)) => {
                 // A pilot's report to all sites may leave the reason out.
                 let own = self.units.iter().find(|one| one.unit == *pilot);
@@ -108,14 +118,7 @@ impl SitesOverview {
             }
             (_, SiteGate::Halted(failed)) if self.is_halted() => {
                 let sites = named(failed.iter().map(title).collect()).unwrap_or_default();
-                let runs = |unit: &RolloutUnit| {
-                    self.units.iter().any(|one| one.unit == *unit && one.update.runs())
-                };
-                let advice = if failed.iter().all(runs) {
-                    "; to continue without waiting for its successes there, deploy again"
-                } else {
-                    ""
-                };
+                let advice = if failed.iter().all(runs) { WITHOUT_WAITING } else { "" };
                 format!(
                     "no further site takes it, because it has failed at {sites}; runs at {count}{advice}"
                 )

@@ -138,12 +138,10 @@ impl Rollouts {
         trial.judging.is_compared = is_comparable(declared, work.older_nodes) && !is_idle(verdict);
         trial.judging.is_judged =
             trial.judging.is_compared && is_open && outcome.failure().is_none() && wall < end;
-        let reported = self.verdicts.pilots.get(&self.me).and_then(|own| own.apps.get(&app.name));
         let mut awaited = all.retried.clone();
         // Time clears only a handler that has stopped failing.
         let may_expire = trial.judging.is_compared && all.returns == 0;
-        let reported = reported.filter(|it| it.failure.is_some() && may_expire);
-        awaited.extend(reported.and_then(|it| it.handler));
+        awaited.extend(site.filter(|_| may_expire).and_then(|site| site.reported_handler(self)));
         if outcome == Outcome::Done && !awaited.is_subset(&all.passed) {
             // The other sites may wait for a handler that is hardly ever called.
             if trial.judging.is_judged {

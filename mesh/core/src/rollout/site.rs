@@ -3,23 +3,23 @@
 //! The node rewrites the declared update into one of its own unit: from the version that the unit ran to the one that
 //! it may take, under an id that only this unit uses. Waves, probes and rollback then work as in an app without sites.
 
+mod public_report;
 mod situation;
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{AppName, ConfigName, Labels};
+use wattle_contracts::id::{ConfigName, Labels};
 use wattle_contracts::record::{
-    App, ComponentSpec, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit,
-    SiteVerdict, SiteVersion, TrialSubject, UpdateVerdict,
+    App, FailedVersion, Hlc, Record, RecordKey, RolloutUnit, SiteVerdict, SiteVersion,
+    UpdateVerdict,
 };
 use wattle_contracts::trust::UnixMillis;
 
 use self::situation::Situation;
 use super::kept::{Shelf, version_id};
-use super::unit::{can_run, is_isolated, site_label, unit_of};
+use super::unit::{is_isolated, site_label, unit_of};
 use super::window::{Postponed, zone_of};
 use super::{Declared, Outcome, Rollouts, on_trial};
-use crate::error_texts::AT_CENTRAL_SITE;
 
 /// Number of failed trials that a verdict remembers.
 const MAX_FAILED_TRIALS: usize = 8;
@@ -269,127 +269,6 @@ impl SiteTrial {
             is_provisional,
         }
     }
-
-    /// The report to all sites, if there is anything to report.
-    pub(super) fn public_verdict(
-        &self,
-        rollouts: &Rollouts,
-        app: &AppName,
-    ) -> Option<PilotVerdict> {
-        if self.pilot.is_some() {
-            return self.pilot_verdict(rollouts, app);
-        }
-
-        let report = PilotVerdict { is_of_other_site: true, ..self.pilot_verdict(rollouts, app)? };
-        let update = self.app.update.as_deref()?;
-        let reported = stored(rollouts, app, &report).filter(|it| it.failure.is_some());
-        if report.failure.is_some() {
-            // After a setback the unit has left the trial, and only the earlier report remembers it.
-            let outcome = self.setback.is_none().then(|| rollouts.outcome(app, update));
-            let failure = outcome.as_ref().and_then(Outcome::failure);
-            let counts = rollouts.hardening().is_some()
-                || reported.is_some()
-                || failure.is_some_and(|it| it.is_from_outcomes);
-            let doubted = failure.and_then(|it| it.doubt).map(|doubt| doubt.handler);
-            let handler = doubted.or(reported.and_then(|it| it.handler));
-            let report = PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), handler, ..report };
-            return (counts && self.announces_failure).then_some(report);
-        }
-
-        // Neither a second trial nor other values prove anything by beginning, so a failure stands until the work succeeds.
-        let all = rollouts.probation_of(app, update);
-        if !all.retried.is_subset(&all.passed) {
-            return reported.cloned();
-        }
-        let has_returned = |it: &PilotVerdict| it.is_provisional && it.returns < report.returns;
-        let passed = |it: &PilotVerdict| it.handler.filter(|handler| all.passed.contains(handler));
-        let has_ended = |it: &&PilotVerdict| has_returned(it) || passed(it).is_some();
-        let ended = match reported {
-            Some(own) if has_ended(&own) || (own.handler.is_none() && report.is_proven) => own,
-            Some(own) => return Some(own.clone()),
-            None => {
-                // The node that has reported it may be dead.
-                let others = rollouts.verdicts.pilots.values().filter_map(|it| it.apps.get(app));
-                let failures = others.filter(|it| it.trial == report.trial && it.failure.is_some());
-                let ended = failures.filter(has_ended).max_by_key(|it| passed(it));
-                let Some(ended) = ended else { return stored(rollouts, app, &report).cloned() };
-                ended
-            }
-        };
-        // A node of 0.3 takes every report for a pilot's, and would wait for one that is not proven.
-        Some(PilotVerdict { is_proven: true, handler: passed(ended), ..report })
-    }
-
-    /// The result of the trial, as a pilot reports it.
-    fn pilot_verdict(&self, rollouts: &Rollouts, app: &AppName) -> Option<PilotVerdict> {
-        let is_planned = self.pilot == Some(true);
-        let update = self.app.update.as_deref()?;
-        // The other sites know neither the values of this one nor their revisions.
-        let version = self.setback.as_ref().map_or(&self.target, |setback| &setback.version);
-        let trial = self.unit.trial(&version.id, version.retries);
-        let mut report = PilotVerdict { trial, ..PilotVerdict::default() };
-        if self.setback.is_some() {
-            return Some(PilotVerdict { failure: Some(AT_CENTRAL_SITE.into()), ..report });
-        }
-
-        let probation = rollouts.probation_of(app, update);
-        let has_run =
-            !self.is_pilot() || !update.policy.has_pilot_run() || rollouts.is_piloted(app, update);
-        report.returns = probation.returns;
-        let outcome = match (self.target.subject, rollouts.outcome(app, update)) {
-            (TrialSubject::Values, _) => {
-                let verdicts = rollouts.verdicts.unit(app, &self.unit, Hlc::default());
-                let stored = stored(rollouts, app, &report);
-                if verdicts.has_proven_version(&update.id) {
-                    let is_proven = has_run || stored.is_some_and(|stored| stored.is_proven);
-                    let returns = stored.map_or(0, |stored| stored.returns);
-                    return Some(PilotVerdict { is_proven, returns, ..report });
-                }
-                return stored.cloned();
-            }
-            // The trial with the proven values decides.
-            (TrialSubject::Both, Outcome::WentBack(failure)) if failure.doubt.is_none() => {
-                Outcome::UnderWay
-            }
-            (_, outcome) => outcome,
-        };
-        match outcome {
-            Outcome::UnderWay if is_planned && report.returns == 0 => return None,
-            Outcome::UnderWay => {}
-            Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
-                let is_private =
-                    !self.newest.site.uses.is_empty() || rollouts.hardening().is_some();
-                report.is_provisional = failure.doubt.is_some();
-                report.failure =
-                    Some(if is_private { AT_CENTRAL_SITE.into() } else { failure.why });
-            }
-            Outcome::Done => {
-                // A pilot without a reachable node for the changed components has proven nothing.
-                let is_site = self.unit.site().is_some();
-                let is_due = |spec: &ComponentSpec| {
-                    spec.per.is_some() == is_site
-                        || (self.tries_shared() && can_run(spec, &self.labels))
-                };
-                let mut changed = on_trial(&self.app, update).map(|(_, spec)| spec);
-                let is_done = rollouts.verdicts.on(app, &update.id).any(|(_, one)| one.is_done);
-                // The previous version has succeeded where this one failed, so a second trial must pass first.
-                let is_cleared = probation.retried.is_subset(&probation.passed);
-                report.is_proven = (is_done && has_run && is_cleared)
-                    || !changed.any(|spec| spec.max_replicas() > 0 && is_due(spec));
-            }
-        }
-        Some(report)
-    }
-}
-
-/// This node's report to all sites on the trial of `report`, if the records have one.
-fn stored<'a>(
-    rollouts: &'a Rollouts,
-    app: &AppName,
-    report: &PilotVerdict,
-) -> Option<&'a PilotVerdict> {
-    let stored = rollouts.verdicts.pilots.get(&rollouts.me)?.apps.get(app);
-    stored.filter(|stored| stored.trial == report.trial)
 }
 
 /// Whether `next` declares other migrations for any provider of `app`.

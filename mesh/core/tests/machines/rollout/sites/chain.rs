@@ -8,6 +8,7 @@ use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::outcomes::{Outcomes, Tally};
 use wattle_mesh_core::restores::Restores;
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::rollout::{SiteReport, UnitNode};
 use wattle_mesh_core::sites::SiteSupply;
 
 use super::*;
@@ -336,7 +337,29 @@ impl Chain {
 
     /// The state of the update at a cell, as the office reports it.
     pub(super) fn state(&self, cell: &str) -> SiteUpdate {
-        let (office, nodes) = (&self.nodes[0], self.nodes.iter().enumerate());
+        let nodes = self.nodes.iter().enumerate().filter(|(number, _)| self.cells[*number] == cell);
+        let nodes = nodes.map(|(number, node)| (id(number), &node.labels));
+        self.with_report(|report| report.at(nodes).unwrap())
+    }
+
+    /// The office's sentence about the update.
+    pub(super) fn summary(&self) -> String {
+        let runs = Default::default();
+        let nodes = self.nodes.iter().enumerate().map(|(number, node)| UnitNode {
+            id: id(number),
+            labels: &node.labels,
+            is_alive: self.sees(0, number),
+            is_offline: false,
+            runs: &runs,
+            last_contact: None,
+        });
+        let overview =
+            self.with_report(|report| report.overview(&nodes.collect::<Vec<_>>(), false));
+        overview.describe(true, &|unit| unit.site().unwrap_or("hq").into())
+    }
+
+    fn with_report<T>(&self, read: impl FnOnce(SiteReport<'_>) -> T) -> T {
+        let office = &self.nodes[0];
         let record = office.record.as_ref().unwrap();
         let get = |key: &RecordKey| office.history.get(key).map(Arc::as_ref);
         let supplies = |site: CellName| Some(SiteSupply::read(site, get));
@@ -346,8 +369,7 @@ impl Chain {
             self.wall(),
             &supplies,
         );
-        let nodes = nodes.filter(|(number, _)| self.cells[*number] == cell);
-        report.unwrap().at(nodes.map(|(number, node)| (id(number), &node.labels))).unwrap()
+        read(report.unwrap())
     }
 
     fn sees(&self, one: usize, other: usize) -> bool {

@@ -29,6 +29,16 @@ fn sale() -> Handler {
     Handler::Route { address: "/".into(), is_write: true }
 }
 
+/// The values of `first` with which the north is no pilot, and is one.
+fn with_and_without_pilot() -> [LabelSelector; 2] {
+    [LabelSelector::new(), cell("north")]
+}
+
+/// The state of a site that waits because of a failure in the north.
+fn waiting_state(first: &LabelSelector) -> SiteUpdate {
+    if first.is_empty() { SiteUpdate::Halted } else { SiteUpdate::Withheld }
+}
+
 /// The sales of the shop `north`.
 struct Trade {
     mesh: Chain,
@@ -67,6 +77,20 @@ impl Trade {
         trade.sell_until(60, |trade| trade.north() == [1901; 2]);
         trade.sell(900);
         assert_eq!(trade.north(), [1901; 2]);
+        trade
+    }
+
+    /// The same chain earlier: the second trial has begun, and has had no calls. The second till has missed the rollback.
+    fn on_second_trial(first: LabelSelector) -> Self {
+        let mut trade = Self { faulty: 1902, tills: 1..=1, ..Self::new(1, first, (1, 1), 1.0) };
+        trade.mesh.deploy(with_route(taxed(1)), ALL, 30);
+        trade.mesh.cut.insert("south");
+        trade.mesh.stop(2);
+        trade.mesh.deploy(with_route(taxed(2)), ALL, 10);
+        trade.sell_until(60, |trade| trade.north()[0] == 1901);
+        trade.sell_until(900, |trade| trade.north()[0] == 1902);
+        trade.mesh.start(2);
+        trade.mesh.run(30);
         trade
     }
 
@@ -228,24 +252,31 @@ fn a_halt_that_a_dead_till_has_reported_ends_when_the_version_is_deployed_again(
 
 #[test]
 fn a_corrected_value_ends_a_halt_only_once_the_handler_has_succeeded() {
-    let mut trade = Trade::with_wrong_tax(LabelSelector::new());
-    trade.mesh.cut.clear();
-    set(&mut trade.mesh, "north", ("tax", "20"), 60);
-    assert_eq!(trade.mesh.versions()[1..5], [2002, 2002, 1901, 1901]);
+    for first in with_and_without_pilot() {
+        let mut trade = Trade::with_wrong_tax(first);
+        trade.mesh.cut.clear();
+        set(&mut trade.mesh, "north", ("tax", "20"), 180);
+        assert_eq!(trade.mesh.versions()[1..5], [2002, 2002, 1901, 1901]);
+        let summary = trade.mesh.summary();
+        assert!(summary.contains("north") && summary.contains("there, deploy again"), "{summary}");
 
-    trade.sell(90);
-    assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+        trade.sell(90);
+        assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+    }
 }
 
 #[test]
 fn a_halt_ends_with_the_judging_of_a_corrected_value() {
-    let mut trade = Trade::with_wrong_tax(LabelSelector::new());
-    trade.mesh.cut.clear();
-    set(&mut trade.mesh, "north", ("tax", "20"), 60);
-    trade.mesh.idle(PROBATION_TIME.as_secs() - HOUR);
-    assert_eq!(trade.mesh.state("south"), SiteUpdate::Halted);
-    trade.mesh.idle(2 * HOUR);
-    assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+    for first in with_and_without_pilot() {
+        let waiting = waiting_state(&first);
+        let mut trade = Trade::with_wrong_tax(first);
+        trade.mesh.cut.clear();
+        set(&mut trade.mesh, "north", ("tax", "20"), 60);
+        trade.mesh.idle(PROBATION_TIME.as_secs() - HOUR);
+        assert_eq!(trade.mesh.state("south"), waiting);
+        trade.mesh.idle(2 * HOUR);
+        assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+    }
 }
 
 #[test]
@@ -261,25 +292,29 @@ fn no_time_ends_the_halt_of_a_version_that_fails_with_every_value() {
 
 #[test]
 fn a_changed_value_that_does_not_help_leaves_the_halt() {
-    let mut trade = Trade { faulty: 2002, ..Trade::with_wrong_tax(LabelSelector::new()) };
-    trade.mesh.cut.clear();
-    set(&mut trade.mesh, "north", ("tax", "20"), 60);
-    trade.sell(1500);
-    assert_eq!(trade.mesh.versions()[1..5], [2001, 2001, 1901, 1901]);
-    assert!(trade.mesh.nodes[3..5].iter().all(|node| !node.tried.contains(&1902)));
+    for first in with_and_without_pilot() {
+        let mut trade = Trade { faulty: 2002, ..Trade::with_wrong_tax(first) };
+        trade.mesh.cut.clear();
+        set(&mut trade.mesh, "north", ("tax", "20"), 180);
+        trade.sell(1500);
+        assert_eq!(trade.mesh.versions()[1..5], [2001, 2001, 1901, 1901]);
+        assert!(trade.mesh.nodes[3..5].iter().all(|node| !node.tried.contains(&1902)));
+    }
 }
 
 #[test]
 fn the_successes_at_one_till_end_the_halt_that_a_dead_one_has_reported() {
-    for is_replaced in [false, true] {
-        let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(LabelSelector::new()) };
+    let cases = with_and_without_pilot().map(|first| [(first.clone(), false), (first, true)]);
+    for (first, is_replaced) in cases.into_iter().flatten() {
+        let waiting = waiting_state(&first);
+        let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(first) };
         trade.mesh.stop(2);
         set(&mut trade.mesh, "north", ("tax", "20"), 60);
         if is_replaced {
             trade.mesh.replace(1);
             trade.mesh.run(30);
         }
-        assert_eq!(trade.mesh.state("south"), SiteUpdate::Halted, "{is_replaced}");
+        assert_eq!(trade.mesh.state("south"), waiting, "{is_replaced}");
 
         trade.sell(60);
         set(&mut trade.mesh, "north", ("tax", "21"), 60);
@@ -294,8 +329,7 @@ fn one_deployment_overrules_a_dead_till_of_a_pilot_that_has_corrected_its_value(
     let mut trade = Trade { tills: 1..=1, ..Trade::with_wrong_tax(cell("north")) };
     trade.mesh.stop(2);
     trade.mesh.cut.clear();
-    set(&mut trade.mesh, "north", ("tax", "20"), 60);
-    trade.sell(60);
+    set(&mut trade.mesh, "north", ("tax", "20"), 180);
     assert_eq!(trade.mesh.versions()[1..5], [2002, 0, 1901, 1901]);
 
     trade.mesh.deploy(with_route(taxed(2)), ALL, 0);
@@ -320,6 +354,43 @@ fn a_halt_lasts_until_the_second_trial_is_passed() {
         trade.sell(HOUR);
         let has_tried = trade.mesh.nodes[3..5].iter().any(|node| node.tried.contains(&2));
         assert_eq!(has_tried, fault == 0.0);
+    }
+}
+
+#[test]
+fn a_value_that_changes_during_a_second_trial_does_not_release_the_version() {
+    for first in with_and_without_pilot() {
+        let mut trade = Trade::on_second_trial(first);
+        trade.mesh.cut.clear();
+        set(&mut trade.mesh, "north", ("tax", "20"), 180);
+        assert_eq!(trade.mesh.versions()[1..5], [2002, 2002, 1901, 1901]);
+        trade.sell(90);
+        assert_eq!(trade.mesh.versions()[3..5], [1902; 2]);
+    }
+}
+
+#[test]
+fn a_version_that_is_deployed_again_during_its_second_trial_is_still_judged() {
+    for first in with_and_without_pilot() {
+        let mut trade = Trade::on_second_trial(first);
+        trade.mesh.deploy(with_route(taxed(2)), ALL, 30);
+        trade.sell_until(60, |trade| trade.north() == [1901; 2]);
+    }
+}
+
+#[test]
+fn a_bad_value_that_arrives_with_a_good_version_does_not_hold_it_back() {
+    for first in with_and_without_pilot() {
+        let mut trade = Trade { faulty: 6602, ..Trade::new(1, first, EACH_MINUTE, 1.0) };
+        trade.mesh.deploy(with_route(taxed(1)), ALL, 30);
+        trade.mesh.cut.insert("south");
+        trade.mesh.deploy(with_route(taxed(2)), ALL, 0);
+        set(&mut trade.mesh, "north", ("tax", "66"), 0);
+        trade.sell_until(HOUR, |trade| trade.north() == [6602; 2]);
+        trade.sell_until(HOUR, |trade| trade.north() == [1901; 2]);
+
+        trade.mesh.cut.clear();
+        trade.sell_until(3 * HOUR, |trade| trade.mesh.versions()[1..5] == [1902; 4]);
     }
 }
 
