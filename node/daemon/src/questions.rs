@@ -49,6 +49,9 @@ use crate::telemetry::Logs;
 /// Timeout for another node to begin its response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Maximum wait of a new node for the mesh's records before it asks. Some commands give a node only 2 s in all.
+const FIRST_RECORDS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The slowest upload of a question that extends that timeout, in bytes per second.
 const MIN_UPLOAD_RATE: u64 = 16 * 1024;
 
@@ -339,7 +342,7 @@ impl QuestionService {
         self.check_answers(to)?;
         if signed.is_some() && !self.state.has_operators() {
             // A node that has just joined does not know yet that the other requires the signature.
-            self.state.mesh_started()?.fetch_records(ANSWER_TIMEOUT).await;
+            self.state.mesh_started()?.fetch_records(FIRST_RECORDS_TIMEOUT).await;
         }
 
         let needs_records = acts_on_declaration(&question);
