@@ -190,11 +190,17 @@ impl Reporter<'_> {
         !self.probation.retried.iter().all(|handler| self.has_passed(*handler))
     }
 
-    /// Whether `handler` has succeeded in this version. A final rollback of values shows that too, for the proven ones.
+    /// Whether `handler` has succeeded in the reported version.
     fn has_passed(&self, handler: HandlerKey) -> bool {
+        // After a setback, the unit's trial is of the previous version.
+        if self.site.setback.is_some() {
+            return false;
+        }
+
+        // A rollback of values is final once the only retried handler has succeeded with the proven ones.
         let blames_values = self.site.target.subject == TrialSubject::Values
-            && self.outcome.failure().is_some_and(|it| it.is_from_outcomes && it.doubt.is_none());
-        self.probation.passed.contains(&handler)
-            || (blames_values && self.probation.retried.contains(&handler))
+            && self.outcome.failure().is_some_and(|it| it.is_from_outcomes && it.doubt.is_none())
+            && self.probation.retried.iter().eq([&handler]);
+        blames_values || self.probation.passed.contains(&handler)
     }
 }

@@ -298,6 +298,10 @@ fn a_changed_value_that_does_not_help_leaves_the_halt() {
         set(&mut trade.mesh, "north", ("tax", "20"), 180);
         trade.sell(1500);
         assert_eq!(trade.mesh.versions()[1..5], [2001, 2001, 1901, 1901]);
+
+        // The successes of the previous version prove nothing for the next try.
+        set(&mut trade.mesh, "north", ("tax", "21"), 180);
+        assert_eq!(trade.north(), [2102; 2]);
         assert!(trade.mesh.nodes[3..5].iter().all(|node| !node.tried.contains(&1902)));
     }
 }
