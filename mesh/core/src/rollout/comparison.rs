@@ -148,11 +148,10 @@ impl Comparison {
             let sample = known.total().since(std::mem::replace(&mut one.seen, known.total()));
             match lasting {
                 Some((Phase::New, _)) => one.add_new(now, sample),
-                Some((Phase::AfterFailure, since)) => {
-                    let counts = now.since(since) >= ROLLBACK_TIME;
-                    let failures = if counts { sample.failures } else { 0 };
-                    one.add_previous(now, Tally { failures, ..sample }, self.tolerance);
-                }
+                // Its successes alone would make a handler that fails half of its calls look sound.
+                Some((Phase::AfterFailure, since))
+                    if sample.failures > 0 && now.since(since) < ROLLBACK_TIME => {}
+                Some((Phase::AfterFailure, _)) => one.add_previous(now, sample, self.tolerance),
                 None => {}
             }
         }

@@ -58,19 +58,18 @@ impl Evidence {
         exceeds(self.tally, tolerance) && exceeds(self.latest, tolerance)
     }
 
-    /// Whether it fails too often for a handler that had the record `before`. Twice the failures that this record would
-    /// give are taken for chance, but at most half of the calls that would succeed are added.
+    /// Whether it fails too often for a handler that had the record `before`.
     pub(super) fn is_worse_than(&self, before: Tally, tolerance: u8) -> bool {
-        let excused =
-            before.failures.saturating_add(before.failures.min(before.successes.div_ceil(2)));
-        let by_chance = self.tally.calls().saturating_mul(excused).div_ceil(before.calls().max(1));
+        let by_chance =
+            self.tally.calls().saturating_mul(excused(before)).div_ceil(before.calls().max(1));
         self.is_suspect(tolerance) && self.tally.failures >= by_chance.saturating_add(MIN_FAILURES)
     }
 
-    /// Whether it [is worse](Self::is_worse_than), or is failing and has had too few calls to tell.
+    /// Whether it is failing, and has had too few calls to tell, or [is worse](Self::is_worse_than) if it goes on like this.
     pub(super) fn may_be_worse_than(&self, before: Tally, tolerance: u8) -> bool {
-        (self.is_suspect(tolerance) && self.tally.failures < MIN_FAILURES)
-            || self.is_worse_than(before, tolerance)
+        let is_above_chance = self.tally.failures.saturating_mul(before.calls().max(1))
+            > self.tally.calls().saturating_mul(excused(before));
+        self.is_suspect(tolerance) && (self.tally.failures < MIN_FAILURES || is_above_chance)
     }
 
     /// Whether the previous version, whose calls these are, fails too.
@@ -88,6 +87,12 @@ impl Evidence {
     pub(super) fn has_just_succeeded(&self) -> bool {
         self.unbroken > 0
     }
+}
+
+/// The failures among the calls of `record` that are taken for chance: twice its own, but at most half of its successes are
+/// added.
+fn excused(record: Tally) -> u64 {
+    record.failures.saturating_add(record.failures.min(record.successes.div_ceil(2)))
 }
 
 fn exceeds(tally: Tally, percent: u8) -> bool {

@@ -107,6 +107,13 @@ impl SitesOverview {
             (_, SiteGate::Closed(pilot, why)) => {
                 // A pilot's report to all sites may leave the reason out.
                 let own = self.units.iter().find(|one| one.unit == *pilot);
+                if own.is_some_and(|one| one.update == SiteUpdate::Updating) {
+                    return format!(
+                        "the others wait for the pilot {}, which tries it again after a failure",
+                        title(pilot)
+                    );
+                }
+
                 let why = own.and_then(|one| one.update.reason()).unwrap_or(why);
                 let head =
                     if self.phase == SitesPhase::RolledBack { "rolled back" } else { "stopped" };

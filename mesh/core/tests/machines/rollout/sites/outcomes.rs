@@ -50,6 +50,8 @@ struct Trade {
     faulty: u64,
     /// The share of the calls that it fails by itself.
     fault: f64,
+    /// The share of the calls that fail in every version.
+    shared_fault: f64,
     /// The times at which all calls fail, in seconds since the mesh began.
     outages: Vec<Range<u64>>,
     /// The calls that version 2 has failed by itself.
@@ -64,7 +66,16 @@ impl Trade {
         let mut mesh = Chain::new(seed, first);
         mesh.policy.deadline_millis = UpdatePolicy::default().deadline_millis;
         mesh.deploy(shop(1), ALL, 10);
-        Self { mesh, rate, tills: 1..=2, faulty: 2, fault, outages: Vec::new(), lost: 0 }
+        Self {
+            mesh,
+            rate,
+            tills: 1..=2,
+            faulty: 2,
+            fault,
+            shared_fault: 0.0,
+            outages: Vec::new(),
+            lost: 0,
+        }
     }
 
     /// A chain whose version 2 was rolled back for good in the north, because it fails with the tax rate 19. The south has
@@ -107,6 +118,8 @@ impl Trade {
                 if self.mesh.nodes[till].serving == Some(self.faulty) { self.fault } else { 0.0 };
             let mut sample = Tally::default();
             for _ in 0..calls {
+                let is_out = is_out
+                    || (self.shared_fault > 0.0 && self.mesh.rng.random_bool(self.shared_fault));
                 let is_lost = !is_out && self.mesh.rng.random_bool(fault);
                 self.lost += u64::from(is_lost);
                 sample += Tally::of(!is_out && !is_lost);
@@ -433,6 +446,33 @@ fn a_pilot_with_regular_calls_waits_for_them_and_no_other_site_gets_a_bad_versio
         trade.sell_until(HOUR, Trade::is_rolled_back_for_good);
         assert!(trade.mesh.nodes[3..].iter().all(|node| !node.tried.contains(&2)), "{rate:?}");
         assert_eq!(trade.mesh.state("south"), SiteUpdate::Withheld);
+    }
+}
+
+#[test]
+fn earlier_failures_at_a_pilot_do_not_let_a_failing_version_pass() {
+    for (pause, earlier_failures) in [(1, 1), (1, 4), (1, 10), (10, 1), (10, 4), (10, 10)] {
+        let mut trade = Trade { tills: 1..=1, ..Trade::new(1, cell("north"), (pause, 1), 1.0) };
+        trade.mesh.stop(2);
+        trade.outages.push(trade.now()..trade.now() + earlier_failures * pause);
+        trade.sell(20 * pause);
+
+        trade.mesh.deploy(shop(2), ALL, 0);
+        trade.sell_until(HOUR, |trade| trade.lost > 0 && trade.north()[0] == 1);
+        let has_tried = trade.mesh.nodes[3..].iter().any(|node| node.tried.contains(&2));
+        assert!(!has_tried, "{earlier_failures} failures, {pause} s");
+    }
+}
+
+#[test]
+fn a_version_that_fails_as_often_as_the_previous_one_does_not_stay_rolled_back() {
+    for (seed, shared_fault) in seeds().flat_map(|seed| [(seed, 0.3), (seed, 0.6), (seed, 0.9)]) {
+        println!("seed {seed}, {shared_fault}");
+        let mut trade = Trade { shared_fault, ..Trade::new(seed, cell("north"), (1, 5), 0.0) };
+        trade.sell(120);
+        trade.mesh.deploy(shop(2), ALL, 0);
+        trade.sell(700);
+        trade.sell_until(HOUR, |trade| trade.north() == [2, 2]);
     }
 }
 
