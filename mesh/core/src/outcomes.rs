@@ -181,7 +181,7 @@ impl HandlerOutcomes {
         self.total
     }
 
-    /// Its last calls, up to a few hundred, since the end of its last outage.
+    /// Its last calls, up to a few hundred, since the end of its last outage, without failures that are still going on.
     pub fn recent(&self) -> Tally {
         self.recent.calls()
     }
@@ -189,6 +189,11 @@ impl HandlerOutcomes {
     /// Whether most of its very last calls have failed, however few they were.
     pub fn has_just_failed(&self) -> bool {
         self.streak.as_ref().is_some_and(|streak| !streak.is_recovering)
+    }
+
+    /// Whether it [has just failed](Self::has_just_failed), and that was not one failure after successes.
+    pub(crate) fn has_stopped_working(&self) -> bool {
+        self.has_just_failed() && !self.recent.ends_with_lone_failure()
     }
 
     /// The longest of the last pauses between its calls, if it is still called that often.

@@ -43,7 +43,13 @@ impl Baseline {
         }
     }
 
+    /// The calls without the last row of failures, which may be the start of an outage.
     pub(crate) fn calls(&self) -> Tally {
-        self.calls
+        let in_row = self.row.map_or(0, |(_, failures)| failures);
+        Tally { failures: self.calls.failures.saturating_sub(in_row), ..self.calls }
+    }
+
+    pub(super) fn ends_with_lone_failure(&self) -> bool {
+        self.calls.successes > 0 && self.row.is_some_and(|(_, failures)| failures == 1)
     }
 }

@@ -98,7 +98,7 @@ impl Comparison {
         let compared = |(_, handler): (_, Handler)| {
             let key = handler.key();
             let known = known.get(&key);
-            let has_failed = known.is_some_and(|it| it.has_just_failed());
+            let has_failed = known.is_some_and(|it| it.has_stopped_working());
             let compared = Compared {
                 handler,
                 seen: known.map(|it| it.total()).unwrap_or_default(),
@@ -187,13 +187,18 @@ impl Comparison {
         self.in_phase(Phase::New).filter(move |(_, one)| has_passed(one)).map(|(key, _)| *key)
     }
 
-    /// The handler that first shows a regression, with its calls, and the time from which it has failed long enough.
-    pub(super) fn regression(&self) -> Option<(Time, &Handler, Tally)> {
-        let worse =
-            self.judged().filter(|one| one.evidence.is_worse_than(one.before, self.tolerance));
-        let timed = worse.filter_map(|one| {
-            let (first, _) = one.evidence.failed?;
-            Some((first.plus(MIN_FAILING_TIME), &one.handler, one.evidence.tally))
+    /// The handler that first shows a regression, with its calls, and the time from which it has failed long enough. A
+    /// tendency is enough once it has lasted for `limit`.
+    pub(super) fn regression(&self, limit: Option<Duration>) -> Option<(Time, &Handler, Tally)> {
+        let timed = self.judged().filter_map(|one| {
+            let Compared { handler, evidence, before, .. } = one;
+            let (first, _) = evidence.failed?;
+            let time = if evidence.is_worse_than(*before, self.tolerance) {
+                MIN_FAILING_TIME
+            } else {
+                limit.filter(|_| evidence.tends_to_be_worse_than(*before, self.tolerance))?
+            };
+            Some((first.plus(time), handler, evidence.tally))
         });
         timed.min_by_key(|(at, ..)| *at)
     }
@@ -248,7 +253,7 @@ impl Comparison {
         for one in self.handlers.values_mut() {
             let ended = std::mem::take(&mut one.evidence);
             if std::mem::take(&mut one.has_worked) {
-                one.before = ended.record();
+                one.before += ended.record();
             }
         }
     }
@@ -269,10 +274,9 @@ impl Compared {
     }
 
     fn add_new(&mut self, now: Time, sample: Tally) {
-        // Nothing is known of the previous version any more: the outside cause may have ended.
+        // The outside cause may have ended.
         if self.excused_until.take_if(|until| *until <= now).is_some() {
             self.evidence = Evidence::default();
-            self.before = Tally::default();
             self.pause = None;
         }
         self.evidence.add(now, sample);

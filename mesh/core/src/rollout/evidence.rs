@@ -65,11 +65,17 @@ impl Evidence {
         self.is_suspect(tolerance) && self.tally.failures >= by_chance.saturating_add(MIN_FAILURES)
     }
 
-    /// Whether it is failing, and has had too few calls to tell, or [is worse](Self::is_worse_than) if it goes on like this.
-    pub(super) fn may_be_worse_than(&self, before: Tally, tolerance: u8) -> bool {
+    /// Whether it will [be worse](Self::is_worse_than) if it goes on like this.
+    pub(super) fn tends_to_be_worse_than(&self, before: Tally, tolerance: u8) -> bool {
         let is_above_chance = self.tally.failures.saturating_mul(before.calls().max(1))
             > self.tally.calls().saturating_mul(excused(before));
-        self.is_suspect(tolerance) && (self.tally.failures < MIN_FAILURES || is_above_chance)
+        self.is_suspect(tolerance) && self.tally.failures >= MIN_FAILURES && is_above_chance
+    }
+
+    /// Whether it [tends to be worse](Self::tends_to_be_worse_than), or is failing and has had too few calls to tell.
+    pub(super) fn may_be_worse_than(&self, before: Tally, tolerance: u8) -> bool {
+        (self.is_suspect(tolerance) && self.tally.failures < MIN_FAILURES)
+            || self.tends_to_be_worse_than(before, tolerance)
     }
 
     /// Whether the previous version, whose calls these are, fails too.
@@ -92,7 +98,7 @@ impl Evidence {
 /// The failures among the calls of `record` that are taken for chance: twice its own, but at most half of its successes are
 /// added.
 fn excused(record: Tally) -> u64 {
-    record.failures.saturating_add(record.failures.min(record.successes.div_ceil(2)))
+    record.failures.saturating_add(record.failures.min(record.successes / 2))
 }
 
 fn exceeds(tally: Tally, percent: u8) -> bool {

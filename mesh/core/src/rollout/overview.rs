@@ -95,26 +95,27 @@ impl SitesOverview {
         let reason = |why: &str| if with_reasons { format!(": {why}") } else { String::new() };
         let (done, all) = (self.done(), self.units.len());
         let count = format!("{done} of {all} {}", if all == 1 { "site" } else { "sites" });
-        let runs = |unit: &RolloutUnit| {
-            self.units.iter().any(|one| one.unit == *unit && one.update.runs())
-        };
+        let status = |unit: &RolloutUnit| self.units.iter().find(|one| one.unit == *unit);
+        let runs = |unit: &RolloutUnit| status(unit).is_some_and(|one| one.update.runs());
         let mut parts = vec![match (self.phase, &self.gate) {
             (SitesPhase::Done, _) => return "updated".into(),
             (_, SiteGate::Closed(pilot, _)) if runs(pilot) => format!(
                 "no other site takes it, because it has failed at the pilot {}, which runs it again{WITHOUT_WAITING}",
                 title(pilot)
             ),
+            (_, SiteGate::Closed(pilot, _))
+                if let Some(own) = status(pilot)
+                    && own.update == SiteUpdate::Updating =>
+            {
+                let doing = if own.is_reachable { "tries" } else { "was trying" };
+                format!(
+                    "the others wait for the pilot {}, which {doing} it again after a failure",
+                    title(pilot)
+                )
+            }
             (_, SiteGate::Closed(pilot, why)) => {
                 // A pilot's report to all sites may leave the reason out.
-                let own = self.units.iter().find(|one| one.unit == *pilot);
-                if own.is_some_and(|one| one.update == SiteUpdate::Updating) {
-                    return format!(
-                        "the others wait for the pilot {}, which tries it again after a failure",
-                        title(pilot)
-                    );
-                }
-
-                let why = own.and_then(|one| one.update.reason()).unwrap_or(why);
+                let why = status(pilot).and_then(|one| one.update.reason()).unwrap_or(why);
                 let head =
                     if self.phase == SitesPhase::RolledBack { "rolled back" } else { "stopped" };
                 return format!(
@@ -136,7 +137,7 @@ impl SitesOverview {
             (SitesPhase::Updating, _) => format!("updating, {count}"),
             (_, SiteGate::Waiting(pending)) => {
                 let absent = pending.iter().map(|pilot| {
-                    let status = self.units.iter().find(|one| one.unit == *pilot);
+                    let status = status(pilot);
                     let pilot = title(pilot);
                     match status {
                         None => format!("{pilot} has no node yet"),

@@ -40,6 +40,10 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The same at a pilot, as a share of the update's deadline: 75 s by default.
 const PILOT_PATIENCE_DIVISOR: u32 = 8;
 
+/// The share of the deadline after which failures that hold up a trial count as a regression. That rollback is provisional,
+/// and the one at the deadline would be final.
+const UNDECIDED_DIVISOR: u32 = 4;
+
 /// The end of a provisional failure's description.
 const PROVISIONAL: &str =
     "; the version returns if the previous one fails too, and otherwise gets one more trial";
@@ -177,13 +181,16 @@ impl Rollouts {
         }
 
         let Some(comparison) = &trial.judging.comparison else { return };
-        match self.outcome(&declared.app.name, declared.update).failure() {
+        let outcome = self.outcome(&declared.app.name, declared.update);
+        match outcome.failure() {
             Some(failure) => {
                 self.weigh((now, wall), declared.update, (failure, comparison), (&all, verdict))
             }
             None if trial.judging.is_judged && verdict.failure.is_none() => {
                 verdict.probation.passed.extend(comparison.passed());
-                let Some((at, handler, calls)) = comparison.regression() else { return };
+                let limit = declared.update.policy.time() / UNDECIDED_DIVISOR;
+                let limit = (outcome == Outcome::UnderWay).then_some(limit);
+                let Some((at, handler, calls)) = comparison.regression(limit) else { return };
                 if now < at {
                     return self.wake(at);
                 }

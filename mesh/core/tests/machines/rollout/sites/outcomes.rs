@@ -105,6 +105,16 @@ impl Trade {
         trade
     }
 
+    /// A pilot with one till, whose version 1 has had successes, then failures, and then successes.
+    fn with_record(pause: u64, (first, failures, last): (u64, u64, u64), fault: f64) -> Self {
+        let mut trade = Self { tills: 1..=1, ..Self::new(1, cell("north"), (pause, 1), fault) };
+        trade.mesh.stop(2);
+        trade.sell(first * pause);
+        trade.outages.push(trade.now()..trade.now() + failures * pause);
+        trade.sell((failures + last) * pause);
+        trade
+    }
+
     fn now(&self) -> u64 {
         (self.mesh.wall().0 - BEGINNING) / 1000
     }
@@ -451,27 +461,57 @@ fn a_pilot_with_regular_calls_waits_for_them_and_no_other_site_gets_a_bad_versio
 
 #[test]
 fn earlier_failures_at_a_pilot_do_not_let_a_failing_version_pass() {
-    for (pause, earlier_failures) in [(1, 1), (1, 4), (1, 10), (10, 1), (10, 4), (10, 10)] {
-        let mut trade = Trade { tills: 1..=1, ..Trade::new(1, cell("north"), (pause, 1), 1.0) };
-        trade.mesh.stop(2);
-        trade.outages.push(trade.now()..trade.now() + earlier_failures * pause);
-        trade.sell(20 * pause);
-
+    let records = [(0, 1, 19), (0, 4, 16), (0, 10, 10), (0, 4, 4), (0, 4, 1), (30, 1, 0)];
+    for (pause, record) in [1, 10, 60].into_iter().flat_map(|pause| records.map(|it| (pause, it))) {
+        println!("{pause} s, {record:?}");
+        let mut trade = Trade::with_record(pause, record, 1.0);
         trade.mesh.deploy(shop(2), ALL, 0);
         trade.sell_until(HOUR, |trade| trade.lost > 0 && trade.north()[0] == 1);
-        let has_tried = trade.mesh.nodes[3..].iter().any(|node| node.tried.contains(&2));
-        assert!(!has_tried, "{earlier_failures} failures, {pause} s");
+        let state = trade.mesh.state("north");
+        assert!(state.reason().is_some_and(|why| why.contains("one more trial")), "{state:?}");
+        assert!(trade.mesh.nodes[3..].iter().all(|node| !node.tried.contains(&2)));
     }
 }
 
 #[test]
-fn a_version_that_fails_as_often_as_the_previous_one_does_not_stay_rolled_back() {
-    for (seed, shared_fault) in seeds().flat_map(|seed| [(seed, 0.3), (seed, 0.6), (seed, 0.9)]) {
-        println!("seed {seed}, {shared_fault}");
-        let mut trade = Trade { shared_fault, ..Trade::new(seed, cell("north"), (1, 5), 0.0) };
-        trade.sell(120);
+fn an_outage_at_a_quiet_pilot_with_earlier_failures_does_not_outlast_the_deadline() {
+    for record in [(0, 4, 4), (0, 4, 1), (30, 1, 0)] {
+        println!("{record:?}");
+        let mut trade = Trade::with_record(60, record, 0.0);
+        trade.outages.push(trade.now()..trade.now() + HOUR);
         trade.mesh.deploy(shop(2), ALL, 0);
-        trade.sell(700);
+        trade.sell_until(HOUR, |trade| trade.mesh.versions()[3..] == [2; 4]);
+    }
+}
+
+#[test]
+fn the_summary_tells_a_pilots_second_trial_from_its_silence() {
+    let mut trade = Trade::with_record(60, (10, 0, 0), 1.0);
+    trade.mesh.deploy(shop(2), ALL, 0);
+    trade.sell_until(HOUR, |trade| trade.lost > 0 && trade.north()[0] == 1);
+    trade.sell_until(HOUR, |trade| trade.north()[0] == 2);
+    assert_eq!(trade.mesh.state("north"), SiteUpdate::Updating);
+    let summary = trade.mesh.summary();
+    assert!(summary.ends_with("which tries it again after a failure"), "{summary}");
+
+    trade.mesh.stop(1);
+    trade.mesh.run(30);
+    let summary = trade.mesh.summary();
+    assert!(summary.contains("no contact with") && !summary.contains("tries"), "{summary}");
+}
+
+#[test]
+fn a_version_that_fails_as_often_as_the_previous_one_does_not_stay_rolled_back() {
+    let cases =
+        [((1, 5), 0.3), ((1, 5), 0.6), ((1, 5), 0.9), (EACH_MINUTE, 0.3), (EACH_MINUTE, 0.6)];
+    for (seed, (rate, shared_fault)) in seeds().flat_map(|seed| cases.map(|case| (seed, case))) {
+        println!("seed {seed}, {rate:?}, {shared_fault}");
+        let mut trade = Trade { shared_fault, ..Trade::new(seed, cell("north"), rate, 0.0) };
+        trade.sell(120 * rate.0);
+        trade.mesh.deploy(shop(2), ALL, 0);
+
+        // Long enough for a second trial. A final rollback would last.
+        trade.sell(700 + 60 * rate.0);
         trade.sell_until(HOUR, |trade| trade.north() == [2, 2]);
     }
 }
