@@ -17,7 +17,7 @@ use wattle_contracts::record::{ComponentHandlers, Handler, HandlerKey};
 
 use crate::desired_state::DesiredState;
 use crate::time::Time;
-pub(crate) use baseline::Baseline;
+pub(crate) use baseline::{Baseline, OUTAGE_TIME};
 pub use labels::{announce, take};
 
 /// Interval at which a driver passes the counts to [`Outcomes::add`].

@@ -10,7 +10,7 @@ const OUTAGE_FAILURES: u64 = 12;
 
 /// Time from which [`MIN_FAILURES`] in a row are one too. With calls this rare, a broken version could otherwise hide behind
 /// them for as long as it is judged.
-const OUTAGE_TIME: Duration = Duration::from_secs(3600);
+pub(crate) const OUTAGE_TIME: Duration = Duration::from_secs(3600);
 
 /// Number of calls from which the older half is forgotten.
 const RECENT_CALLS: u64 = 200;

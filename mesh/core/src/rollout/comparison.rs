@@ -17,7 +17,7 @@ use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Handler, HandlerKey, Update};
 
 use super::evidence::{DEFAULT_TOLERANCE, Evidence, MIN_FAILING_TIME};
-use crate::outcomes::{Outcomes, SAMPLE_INTERVAL, Tally};
+use crate::outcomes::{OUTAGE_TIME, Outcomes, SAMPLE_INTERVAL, Tally};
 use crate::time::Time;
 
 /// Number of successes that end the judging of a handler.
@@ -188,15 +188,18 @@ impl Comparison {
     }
 
     /// The handler that first shows a regression, with its calls, and the time from which it has failed long enough. A
-    /// tendency is enough once it has lasted for `limit`.
+    /// tendency is enough once it has lasted for `limit`, or for the time of an outage if no call has succeeded.
     pub(super) fn regression(&self, limit: Option<Duration>) -> Option<(Time, &Handler, Tally)> {
         let timed = self.judged().filter_map(|one| {
             let Compared { handler, evidence, before, .. } = one;
             let (first, _) = evidence.failed?;
             let time = if evidence.is_worse_than(*before, self.tolerance) {
                 MIN_FAILING_TIME
+            } else if evidence.tends_to_be_worse_than(*before, self.tolerance) {
+                let outage = (evidence.tally.successes == 0).then_some(OUTAGE_TIME);
+                limit.into_iter().chain(outage).min()?.max(MIN_FAILING_TIME)
             } else {
-                limit.filter(|_| evidence.tends_to_be_worse_than(*before, self.tolerance))?
+                return None;
             };
             Some((first.plus(time), handler, evidence.tally))
         });
@@ -253,7 +256,7 @@ impl Comparison {
         for one in self.handlers.values_mut() {
             let ended = std::mem::take(&mut one.evidence);
             if std::mem::take(&mut one.has_worked) {
-                one.before += ended.record();
+                one.before = updated_record(one.before, ended.record());
             }
         }
     }
@@ -288,6 +291,16 @@ impl Compared {
         self.has_worked |=
             self.evidence.has_succeeded(needed, tolerance) && !self.evidence.fails_too(tolerance);
     }
+}
+
+/// The record of the previous version after its `latest` calls. If these fail more often, something outside has changed,
+/// which the many calls from before would hide. Otherwise they are too few to stand alone.
+fn updated_record(before: Tally, latest: Tally) -> Tally {
+    let has_worsened = latest.failures.saturating_mul(before.calls())
+        > before.failures.saturating_mul(latest.calls());
+    let mut record = if has_worsened { Tally::default() } else { before };
+    record += latest;
+    record
 }
 
 /// The successes of all handlers of `app`.

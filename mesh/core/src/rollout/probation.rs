@@ -40,8 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The same at a pilot, as a share of the update's deadline: 75 s by default.
 const PILOT_PATIENCE_DIVISOR: u32 = 8;
 
-/// The share of the deadline after which failures that hold up a trial count as a regression. That rollback is provisional,
-/// and the one at the deadline would be final.
+/// The share of the deadline after which failures that may hold up a trial count as a regression. The previous version is
+/// then tried, whereas a rollback at the deadline is final whatever that does.
 const UNDECIDED_DIVISOR: u32 = 4;
 
 /// The end of a provisional failure's description.

@@ -517,6 +517,31 @@ fn a_version_that_fails_as_often_as_the_previous_one_does_not_stay_rolled_back()
 }
 
 #[test]
+fn a_device_that_turns_unreliable_with_the_update_does_not_keep_it_rolled_back() {
+    let mut trade = Trade::with_record(60, (150, 0, 0), 0.0);
+    trade.mesh.deploy(shop(2), ALL, 0);
+
+    // The previous version gets the successes that follow the first failures, and then its share of both.
+    let minutes = |from: u64, to: u64| trade.now() + from * 60..trade.now() + to * 60;
+    let later = (0..40).map(|round| minutes(8 + round * 5, 10 + round * 5));
+    trade.outages = [minutes(0, 3)].into_iter().chain(later).collect();
+    trade.sell_until(HOUR, |trade| trade.north()[0] == 2);
+    trade.sell_until(HOUR, |trade| trade.north()[0] == 1);
+    trade.sell(2 * HOUR);
+    assert_eq!(trade.north()[0], 2, "{:?}", trade.mesh.state("north"));
+}
+
+#[test]
+fn earlier_failures_of_a_daily_handler_do_not_let_a_failing_version_outlast_its_judging() {
+    let mut trade = Trade::with_record(24 * HOUR, (1, 2, 1), 1.0);
+    trade.mesh.deploy(shop(2), ALL, 30);
+    trade.sell(2 * 24 * HOUR);
+    trade.rate = EACH_MINUTE;
+    trade.sell(60);
+    assert_eq!((trade.lost, trade.north()[0]), (3, 1));
+}
+
+#[test]
 fn a_handler_is_not_judged_after_its_successes_or_after_some_days_even_across_a_restart() {
     for has_sold in [true, false] {
         let mut trade = Trade::new(1, LabelSelector::new(), (1, 5), 0.0);
