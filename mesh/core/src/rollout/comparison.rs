@@ -64,6 +64,8 @@ pub(super) struct Comparison {
     handlers: BTreeMap<HandlerKey, Compared>,
     /// The percentage of calls that may fail.
     tolerance: u8,
+    /// Whether the new version goes on running after a failure.
+    is_manual: bool,
     /// The present phase, and its start.
     phase: Option<(Phase, Time)>,
     /// All handlers of the previous version.
@@ -81,6 +83,8 @@ struct Compared {
     seen: Tally,
     /// The record of the previous version.
     before: Tally,
+    /// The part of it that followed the last rollback.
+    after_rollback: Tally,
     /// The longest pause between the last calls of the previous version, if they were regular.
     pause: Option<Duration>,
     evidence: Evidence,
@@ -103,6 +107,7 @@ impl Comparison {
                 handler,
                 seen: known.map(|it| it.total()).unwrap_or_default(),
                 before: known.map(|it| it.recent()).unwrap_or_default(),
+                after_rollback: Tally::default(),
                 pause: known.and_then(|it| it.usual_pause(now)),
                 evidence: Evidence::default(),
                 excused_until: has_failed.then(|| now.plus(FIRST_EXCUSE)),
@@ -116,6 +121,7 @@ impl Comparison {
             handlers,
             added: Default::default(),
             tolerance: update.policy.max_errors_percent.unwrap_or(DEFAULT_TOLERANCE),
+            is_manual: update.policy.is_manual,
             phase: None,
             successes: successes(app, outcomes),
         }
@@ -173,6 +179,19 @@ impl Comparison {
         self.handlers.retain(|key, _| !passed.contains(key));
     }
 
+    /// Compares the handlers that get a second trial with the calls after the rollback alone, if those fail more often:
+    /// something outside has changed, which the many earlier calls would hide.
+    pub(super) fn retry(&mut self, retried: &BTreeSet<HandlerKey>) {
+        for (_, one) in self.handlers.iter_mut().filter(|(key, _)| retried.contains(key)) {
+            let (all, latest) = (one.before, one.after_rollback);
+            if latest.failures.saturating_mul(all.calls())
+                > all.failures.saturating_mul(latest.calls())
+            {
+                one.before = latest;
+            }
+        }
+    }
+
     /// Whether no handler is left to judge.
     pub(super) fn is_empty(&self) -> bool {
         self.handlers.is_empty()
@@ -188,18 +207,17 @@ impl Comparison {
     }
 
     /// The handler that first shows a regression, with its calls, and the time from which it has failed long enough. A
-    /// tendency is enough once it has lasted for `limit`, or for the time of an outage if no call has succeeded.
+    /// tendency is enough once it has lasted for `limit`, or if all calls have failed for the time of an outage.
     pub(super) fn regression(&self, limit: Option<Duration>) -> Option<(Time, &Handler, Tally)> {
         let timed = self.judged().filter_map(|one| {
             let Compared { handler, evidence, before, .. } = one;
-            let (first, _) = evidence.failed?;
-            let time = if evidence.is_worse_than(*before, self.tolerance) {
+            let (first, last) = evidence.failed?;
+            let tends = evidence.tends_to_be_worse_than(*before, self.tolerance);
+            let is_outage = evidence.tally.successes == 0 && last.since(first) >= OUTAGE_TIME;
+            let time = if evidence.is_worse_than(*before, self.tolerance) || (tends && is_outage) {
                 MIN_FAILING_TIME
-            } else if evidence.tends_to_be_worse_than(*before, self.tolerance) {
-                let outage = (evidence.tally.successes == 0).then_some(OUTAGE_TIME);
-                limit.into_iter().chain(outage).min()?.max(MIN_FAILING_TIME)
             } else {
-                return None;
+                limit.filter(|_| tends)?.max(MIN_FAILING_TIME)
             };
             Some((first.plus(time), handler, evidence.tally))
         });
@@ -255,8 +273,9 @@ impl Comparison {
         self.phase = phase.map(|phase| (phase, now));
         for one in self.handlers.values_mut() {
             let ended = std::mem::take(&mut one.evidence);
-            if std::mem::take(&mut one.has_worked) {
-                one.before = updated_record(one.before, ended.record());
+            if std::mem::take(&mut one.has_worked) && !self.is_manual {
+                one.after_rollback = ended.record();
+                one.before += one.after_rollback;
             }
         }
     }
@@ -291,16 +310,6 @@ impl Compared {
         self.has_worked |=
             self.evidence.has_succeeded(needed, tolerance) && !self.evidence.fails_too(tolerance);
     }
-}
-
-/// The record of the previous version after its `latest` calls. If these fail more often, something outside has changed,
-/// which the many calls from before would hide. Otherwise they are too few to stand alone.
-fn updated_record(before: Tally, latest: Tally) -> Tally {
-    let has_worsened = latest.failures.saturating_mul(before.calls())
-        > before.failures.saturating_mul(latest.calls());
-    let mut record = if has_worsened { Tally::default() } else { before };
-    record += latest;
-    record
 }
 
 /// The successes of all handlers of `app`.

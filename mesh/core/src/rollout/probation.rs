@@ -131,6 +131,7 @@ impl Rollouts {
         {
             comparison.excuse(now, (former.handler, all.returns), calls);
         }
+        comparison.retry(&all.retried);
         if outcome.failure().is_none() {
             comparison.forget(&all.passed);
         }

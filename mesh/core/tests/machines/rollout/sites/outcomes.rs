@@ -532,6 +532,23 @@ fn a_device_that_turns_unreliable_with_the_update_does_not_keep_it_rolled_back()
 }
 
 #[test]
+fn a_version_that_is_not_rolled_back_is_not_excused_by_its_own_failures() {
+    let mut trade = Trade::with_record(10, (4, 0, 0), 0.0);
+    trade.mesh.policy.is_manual = true;
+    trade.mesh.deploy(shop(2), ALL, 0);
+    trade.sell_until(HOUR, |trade| trade.north()[0] == 2);
+
+    // Half of its calls fail, and the successes in a row end each stop.
+    let start = trade.now();
+    trade.outages = (0..40).map(|round| start + round * 80..start + round * 80 + 40).collect();
+    let is_stopped = |trade: &Trade| trade.mesh.state("north").reason().is_some();
+    for _ in 0..3 {
+        trade.sell_until(600, is_stopped);
+        trade.sell_until(600, |trade| !is_stopped(trade));
+    }
+}
+
+#[test]
 fn earlier_failures_of_a_daily_handler_do_not_let_a_failing_version_outlast_its_judging() {
     let mut trade = Trade::with_record(24 * HOUR, (1, 2, 1), 1.0);
     trade.mesh.deploy(shop(2), ALL, 30);
