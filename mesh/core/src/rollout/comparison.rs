@@ -16,7 +16,7 @@ use std::time::Duration;
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Handler, HandlerKey, Update};
 
-use super::evidence::{DEFAULT_TOLERANCE, Evidence, MIN_FAILING_TIME};
+use super::evidence::{DEFAULT_TOLERANCE, Evidence, MIN_FAILING_TIME, is_unreliable};
 use crate::outcomes::{OUTAGE_TIME, Outcomes, SAMPLE_INTERVAL, Tally};
 use crate::time::Time;
 
@@ -179,14 +179,14 @@ impl Comparison {
         self.handlers.retain(|key, _| !passed.contains(key));
     }
 
-    /// Compares the handlers that get a second trial with the calls after the rollback alone, if those fail more often:
-    /// something outside has changed, which the many earlier calls would hide.
+    /// Compares a second trial with the calls after the rollback alone, if those fail more often: something outside has
+    /// changed, which the many earlier calls would hide. For handlers that are not `retried`, a few failures are chance.
     pub(super) fn retry(&mut self, retried: &BTreeSet<HandlerKey>) {
-        for (_, one) in self.handlers.iter_mut().filter(|(key, _)| retried.contains(key)) {
+        for (key, one) in &mut self.handlers {
             let (all, latest) = (one.before, one.after_rollback);
-            if latest.failures.saturating_mul(all.calls())
-                > all.failures.saturating_mul(latest.calls())
-            {
+            let has_worsened = latest.failures.saturating_mul(all.calls())
+                > all.failures.saturating_mul(latest.calls());
+            if has_worsened && (retried.contains(key) || is_unreliable(latest, self.tolerance)) {
                 one.before = latest;
             }
         }

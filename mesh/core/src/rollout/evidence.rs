@@ -95,6 +95,11 @@ impl Evidence {
     }
 }
 
+/// Whether `record` has more failures than chance and `tolerance` explain.
+pub(super) fn is_unreliable(record: Tally, tolerance: u8) -> bool {
+    record.failures >= MIN_FAILURES && exceeds(record, tolerance)
+}
+
 /// The failures among the calls of `record` that are taken for chance: twice its own, but at most half of its successes are
 /// added.
 fn excused(record: Tally) -> u64 {

@@ -131,7 +131,9 @@ impl Rollouts {
         {
             comparison.excuse(now, (former.handler, all.returns), calls);
         }
-        comparison.retry(&all.retried);
+        if all.second_trial == Some(all.returns) {
+            comparison.retry(&all.retried);
+        }
         if outcome.failure().is_none() {
             comparison.forget(&all.passed);
         }

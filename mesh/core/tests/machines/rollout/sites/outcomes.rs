@@ -44,6 +44,8 @@ struct Trade {
     mesh: Chain,
     /// The seconds between two samples, and the calls in each.
     rate: (u64, u64),
+    /// The handlers that get them, all with the same results.
+    handlers: Vec<Handler>,
     /// The nodes that get them.
     tills: RangeInclusive<usize>,
     /// The variant that has the fault: version 2, with a tax rate if it reads one.
@@ -69,6 +71,7 @@ impl Trade {
         Self {
             mesh,
             rate,
+            handlers: vec![sale()],
             tills: 1..=2,
             faulty: 2,
             fault,
@@ -136,7 +139,7 @@ impl Trade {
             }
 
             if self.mesh.nodes[till].serving.is_some() {
-                self.mesh.count(till, &sale(), sample);
+                self.handlers.iter().for_each(|handler| self.mesh.count(till, handler, sample));
             }
             self.mesh.idle(pause);
         }
@@ -518,17 +521,30 @@ fn a_version_that_fails_as_often_as_the_previous_one_does_not_stay_rolled_back()
 
 #[test]
 fn a_device_that_turns_unreliable_with_the_update_does_not_keep_it_rolled_back() {
-    let mut trade = Trade::with_record(60, (150, 0, 0), 0.0);
-    trade.mesh.deploy(shop(2), ALL, 0);
+    for paths in [&[][..], &["/orders/...", "/returns/..."]] {
+        let wide = |version| {
+            let mut app = shop(version);
+            let route = |path: &&str| HttpRoute::from_pattern("till".parse().unwrap(), path);
+            app.http.extend(paths.iter().map(route));
+            app
+        };
+        let mut trade = Trade::with_record(60, (0, 0, 0), 0.0);
+        let writes = |handler: &Handler| matches!(handler, Handler::Route { is_write: true, .. });
+        trade.handlers = wide(1).handlers().map(|(_, handler)| handler).filter(writes).collect();
+        assert_eq!(trade.handlers.len(), paths.len() + 1);
+        trade.mesh.deploy(wide(1), ALL, 0);
+        trade.sell(150 * 60);
+        trade.mesh.deploy(wide(2), ALL, 0);
 
-    // The previous version gets the successes that follow the first failures, and then its share of both.
-    let minutes = |from: u64, to: u64| trade.now() + from * 60..trade.now() + to * 60;
-    let later = (0..40).map(|round| minutes(8 + round * 5, 10 + round * 5));
-    trade.outages = [minutes(0, 3)].into_iter().chain(later).collect();
-    trade.sell_until(HOUR, |trade| trade.north()[0] == 2);
-    trade.sell_until(HOUR, |trade| trade.north()[0] == 1);
-    trade.sell(2 * HOUR);
-    assert_eq!(trade.north()[0], 2, "{:?}", trade.mesh.state("north"));
+        // The previous version gets the successes that follow the first failures, and then its share of both.
+        let minutes = |from: u64, to: u64| trade.now() + from * 60..trade.now() + to * 60;
+        let later = (0..40).map(|round| minutes(8 + round * 5, 10 + round * 5));
+        trade.outages = [minutes(0, 3)].into_iter().chain(later).collect();
+        trade.sell_until(HOUR, |trade| trade.north()[0] == 2);
+        trade.sell_until(HOUR, |trade| trade.north()[0] == 1);
+        trade.sell(2 * HOUR);
+        assert_eq!(trade.north()[0], 2, "{paths:?}, {:?}", trade.mesh.state("north"));
+    }
 }
 
 #[test]
