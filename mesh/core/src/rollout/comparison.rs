@@ -180,13 +180,14 @@ impl Comparison {
     }
 
     /// Compares a second trial with the calls after the rollback alone, if those fail more often: something outside has
-    /// changed, which the many earlier calls would hide. For handlers that are not `retried`, a few failures are chance.
-    pub(super) fn retry(&mut self, retried: &BTreeSet<HandlerKey>) {
+    /// changed, which the many earlier calls would hide. A few failures are taken for chance, except at a handler
+    /// that `has_no_trial_left`.
+    pub(super) fn retry(&mut self, has_no_trial_left: impl Fn(HandlerKey) -> bool) {
         for (key, one) in &mut self.handlers {
             let (all, latest) = (one.before, one.after_rollback);
             let has_worsened = latest.failures.saturating_mul(all.calls())
                 > all.failures.saturating_mul(latest.calls());
-            if has_worsened && (retried.contains(key) || is_unreliable(latest, self.tolerance)) {
+            if has_worsened && (has_no_trial_left(*key) || is_unreliable(latest, self.tolerance)) {
                 one.before = latest;
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, Labels, LocalName};
 use wattle_contracts::record::{
-    App, Doubt, Probation, ProviderSpec, Update, UpdateFailure, UpdateVerdict,
+    App, Doubt, HandlerKey, Probation, ProviderSpec, Update, UpdateFailure, UpdateVerdict,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -132,7 +132,7 @@ impl Rollouts {
             comparison.excuse(now, (former.handler, all.returns), calls);
         }
         if all.second_trial == Some(all.returns) {
-            comparison.retry(&all.retried);
+            comparison.retry(|handler| !has_second_trial_left(&all, handler));
         }
         if outcome.failure().is_none() {
             comparison.forget(&all.passed);
@@ -226,7 +226,7 @@ impl Rollouts {
         let own = own.cloned();
         let handler = own.as_ref().and_then(|own| own.doubt).unwrap_or(doubt).handler;
         let experiment = comparison.experiment(handler);
-        let is_first = !all.retried.contains(&handler) && all.retried.len() < MAX_SECOND_TRIALS;
+        let is_first = has_second_trial_left(all, handler);
         let waited = Duration::from_millis(wall.0.saturating_sub(failure.at.0));
 
         let is_second_trial = match (experiment, own) {
@@ -280,6 +280,10 @@ impl Rollouts {
             .map(|(_, one)| one.probation.since.unwrap_or(one.at))
             .min()
     }
+}
+
+fn has_second_trial_left(all: &Probation, handler: HandlerKey) -> bool {
+    !all.retried.contains(&handler) && all.retried.len() < MAX_SECOND_TRIALS
 }
 
 /// Whether a node may switch back and forth between the two versions.
