@@ -16,7 +16,7 @@ use std::time::Duration;
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Handler, HandlerKey, Update};
 
-use super::evidence::{DEFAULT_TOLERANCE, Evidence, MIN_FAILING_TIME, is_unreliable};
+use super::evidence::{DEFAULT_TOLERANCE, Evidence, MIN_FAILING_TIME, excuses_more, is_unreliable};
 use crate::outcomes::{OUTAGE_TIME, Outcomes, SAMPLE_INTERVAL, Tally};
 use crate::time::Time;
 
@@ -179,15 +179,14 @@ impl Comparison {
         self.handlers.retain(|key, _| !passed.contains(key));
     }
 
-    /// Compares a second trial with the calls after the rollback alone, if those fail more often: something outside has
+    /// Compares a second trial with the calls after the rollback alone, if those excuse more: something outside has
     /// changed, which the many earlier calls would hide. A few failures are taken for chance, except at a handler
     /// that `has_no_trial_left`.
     pub(super) fn retry(&mut self, has_no_trial_left: impl Fn(HandlerKey) -> bool) {
         for (key, one) in &mut self.handlers {
-            let (all, latest) = (one.before, one.after_rollback);
-            let has_worsened = latest.failures.saturating_mul(all.calls())
-                > all.failures.saturating_mul(latest.calls());
-            if has_worsened && (has_no_trial_left(*key) || is_unreliable(latest, self.tolerance)) {
+            let latest = one.after_rollback;
+            let counts = has_no_trial_left(*key) || is_unreliable(latest, self.tolerance);
+            if counts && excuses_more(latest, one.before) {
                 one.before = latest;
             }
         }

@@ -100,6 +100,12 @@ pub(super) fn is_unreliable(record: Tally, tolerance: u8) -> bool {
     record.failures >= MIN_FAILURES && exceeds(record, tolerance)
 }
 
+/// Whether `record` excuses a larger share of failures than `other`. A larger share of its own is not enough, because a
+/// short record is rounded down.
+pub(super) fn excuses_more(record: Tally, other: Tally) -> bool {
+    excused(record).saturating_mul(other.calls()) > excused(other).saturating_mul(record.calls())
+}
+
 /// The failures among the calls of `record` that are taken for chance: twice its own, but at most half of its successes are
 /// added.
 fn excused(record: Tally) -> u64 {
@@ -108,4 +114,28 @@ fn excused(record: Tally) -> u64 {
 
 fn exceeds(tally: Tally, percent: u8) -> bool {
     tally.failures.saturating_mul(100) > tally.calls().saturating_mul(percent.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_excuses_more_never_makes_calls_look_worse() {
+        let tally = |(failures, successes)| Tally { successes, failures, repeats: 0 };
+        let short = (0..6).flat_map(|failures| (1..6).map(move |successes| (failures, successes)));
+        let records: Vec<Tally> = short.chain([(80, 120), (1, 200)]).map(tally).collect();
+        assert!(excuses_more(tally((2, 3)), tally((1, 200))));
+
+        let mut evidence = Evidence::default();
+        for _ in 0..20 {
+            evidence.add(Time::ZERO, Tally::of(false));
+            for &latest in &records {
+                for &all in records.iter().filter(|all| excuses_more(latest, **all)) {
+                    let is_worse = |before| evidence.is_worse_than(before, DEFAULT_TOLERANCE);
+                    assert!(is_worse(all) || !is_worse(latest), "{latest:?}, {all:?}");
+                }
+            }
+        }
+    }
 }
