@@ -75,8 +75,12 @@ proptest! {
         for _ in 0..2 {
             let versions = mesh.versions();
             for (number, version) in versions.iter().enumerate() {
-                let has_failed = mesh.failures.contains(&(CELLS[number], *version));
-                prop_assert!(!has_failed, "node {} in {:?}; {:?}", number, versions, mesh.failures);
+                let has_failed = |version| mesh.failures.contains(&(CELLS[number], version));
+                let wanted = mesh.wanted(number);
+                // A running instance stays until its replacement starts.
+                let is_unable = mesh.nodes[number].refuses.contains(&wanted);
+                let is_right = !has_failed(wanted) && (is_unable || !has_failed(*version));
+                prop_assert!(is_right, "node {} in {:?}; {:?}", number, versions, mesh.failures);
             }
             for (one, other) in [(1, 2), (2, 1), (3, 4), (4, 3), (5, 6), (6, 5)] {
                 // A till that was off for a whole update may be unable to run the version of its site.
@@ -138,6 +142,23 @@ fn a_site_that_is_many_versions_behind_goes_straight_to_the_newest_or_keeps_its_
     mesh.deploy(chain(15, 15), ALL, 30);
     assert_eq!(mesh.versions(), [14, 14, 14, 1, 1, 14, 14]);
     assert_eq!((mesh.state("south"), health(&mesh)), (SiteUpdate::Withheld, VersionHealth::Failed));
+}
+
+#[test]
+fn a_till_that_cannot_start_the_version_of_a_rollback_serves_until_it_can() {
+    let mut mesh = running(1, LabelSelector::new());
+    mesh.stop(5);
+    mesh.nodes[5].refuses.insert(2);
+    mesh.deploy(chain(2, 2), ALL, 30);
+    mesh.nodes[6].refuses.insert(3);
+    mesh.cut.insert("east");
+    mesh.deploy(chain(3, 3), ALL, 30);
+    heal(&mut mesh);
+    assert_eq!((mesh.wanted(5), &mesh.versions()[5..]), (2, &[3, 2][..]));
+
+    mesh.nodes[5].refuses.clear();
+    mesh.run(10);
+    assert_eq!(mesh.versions()[5..], [2, 2]);
 }
 
 #[test]

@@ -335,6 +335,14 @@ impl Chain {
         self.nodes.iter().map(|node| node.serving.unwrap_or(0)).collect()
     }
 
+    /// The version that a node should serve; 0 for none.
+    pub(super) fn wanted(&self, number: usize) -> u64 {
+        let node = &self.nodes[number];
+        let name: LocalName = node.labels["role"].parse().unwrap();
+        let spec = node.in_force.as_ref().and_then(|one| one.app.components.get(&name));
+        spec.map_or(0, variant_of)
+    }
+
     /// The state of the update at a cell, as the office reports it.
     pub(super) fn state(&self, cell: &str) -> SiteUpdate {
         let nodes = self.nodes.iter().enumerate().filter(|(number, _)| self.cells[*number] == cell);
