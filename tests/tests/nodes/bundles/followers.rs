@@ -1,7 +1,7 @@
 //! The catalogue goes to the ship, and the ship's history to the office.
 
 use wattle_tests::manifest::ManifestText;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use super::{Gap, bundle, count, node_of};
 use crate::followers::copies::{CATALOGUE, COPIED, FILL, reads};
@@ -75,6 +75,11 @@ async fn the_changes_since_the_last_stick_move_with_the_only_replica() {
     let mut times = Vec::new();
     for (id, name) in [(1, "second"), (2, "third")] {
         let successor = node_of(&gap.mesh, "ship", name).start().await;
+        eventually("the new machine knows the office", PATIENCE, async || {
+            let nodes = successor.nodes().await;
+            holds(nodes.get(gap.office.id()).is_some(), nodes)
+        })
+        .await;
         sell(&gap.ship, id, 400_000).await;
         times.push(now().await);
         until_ok(&gap.ship, &["store", "mv", SHOP, "--to", name]).await;
