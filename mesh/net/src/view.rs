@@ -48,10 +48,7 @@ pub struct View {
 impl NodeView {
     /// Whether its version is known. Until then, [`Self::reads`] is that of the oldest release.
     pub fn has_known_version(&self) -> bool {
-        self.is_self
-            || self.reads > VERSION
-            || !self.about.version.is_empty()
-            || !self.about.labels.is_empty()
+        self.is_self || self.reads > VERSION || self.is_described
     }
 
     /// Whether calls can be sent to it: directly, or through another node.
@@ -234,6 +231,8 @@ pub struct NodeView {
     pub rtt: Option<Duration>,
     /// Its description of itself. The default until it has published one.
     pub about: About,
+    /// Whether that description has arrived. The labels that the mesh binds to it are there earlier.
+    pub is_described: bool,
     /// Its report of what it runs and holds.
     pub runs: Runs,
     /// Its reported load.

@@ -221,6 +221,7 @@ impl Driver {
             },
             rtt: machine.round_trip(id),
             about,
+            is_described: false,
             runs,
             load: said.and_then(|said| said.load.as_deref().cloned()).unwrap_or_default(),
             backlog: BTreeMap::new(),
@@ -257,6 +258,7 @@ impl Driver {
             clones::remove(labels);
             let reads = Versions::take(labels).or(has_spoken.then_some(VERSION));
             said.extend(reads.map(|reads| (node.id, reads)));
+            node.is_described = !labels.is_empty() || !node.about.version.is_empty();
             self.bind(node);
         }
         self.registry.hear_versions(said, wall);

@@ -248,6 +248,23 @@ async fn an_invited_node_is_recorded_and_has_the_rights_of_its_invitation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_labels_of_its_invitation_do_not_tell_the_version_of_a_silent_node() {
+    let world = World::new();
+    let key = SigningKey::from_seed([60; 32]).unwrap();
+    let invitation = invitation(&world, &key, 1, Labels::from([("role".into(), "till".into())]));
+    let certificate =
+        NodeCertificate::by_invitation(invitation, &key, &Raw::key(9), UnixMillis(now())).unwrap();
+    let one = start(world.with_tcp(1)).await;
+    let _silent = Raw::admitted(9, &one, certificate).await;
+
+    let view = until(&one, "it has the labels of its invitation", |view| {
+        view.node(Raw::id(9)).is_some_and(|node| node.about.labels.contains_key("role"))
+    })
+    .await;
+    assert!(!view.node(Raw::id(9)).unwrap().has_known_version());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_certificate_ends_the_connection_and_a_timely_renewal_keeps_it() {
     let world = World::new();
     let one = start(world.config(1)).await;

@@ -99,6 +99,7 @@ fn node(cell: &str, number: u8, sees: &Arc<ReachReport>) -> NodeView {
         found_by: FoundBy::Summary,
         rtt: None,
         about: About { labels, version: "0.3.0".into(), http: Some("0.0.0.0:8080".into()) },
+        is_described: true,
         runs: Runs { components, artifacts: vec![Digest::of(b"")], ..Runs::default() },
         load: Default::default(),
         backlog: [(id(role).app, Backlog { waiting: 1, parked: 0, ..Backlog::default() })].into(),

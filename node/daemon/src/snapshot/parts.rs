@@ -292,6 +292,7 @@ mod tests {
             found_by: FoundBy::Peer,
             rtt: None,
             about: About::default(),
+            is_described: true,
             runs: Runs { failing: [(id.clone(), failure)].into(), ..Runs::default() },
             load: Load::default(),
             audit: None,
