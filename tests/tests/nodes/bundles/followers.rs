@@ -77,7 +77,7 @@ async fn the_changes_since_the_last_stick_move_with_the_only_replica() {
         let successor = node_of(&gap.mesh, "ship", name).start().await;
         eventually("the new machine knows the office", PATIENCE, async || {
             let nodes = successor.nodes().await;
-            holds(nodes.get(gap.office.id()).is_some(), nodes)
+            holds(nodes.get(gap.office.id()).is_some_and(|office| office.from_summary), nodes)
         })
         .await;
         sell(&gap.ship, id, 400_000).await;
