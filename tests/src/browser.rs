@@ -102,6 +102,16 @@ impl Browser {
         self.ask("Input.dispatchKeyEvent", json!({ "type": "keyUp", "key": key })).await;
     }
 
+    /// Keeps the page from drawing until [`Self::release_frames`], as a busy machine does.
+    pub async fn hold_frames(&mut self) {
+        self.value(include_str!("browser/hold_frames.js")).await;
+    }
+
+    /// Lets the page draw again, and waits until it has.
+    pub async fn release_frames(&mut self) {
+        self.value("releaseFrames()").await;
+    }
+
     /// Waits until an expression in the page has this value.
     pub async fn shows(&mut self, expression: &str, expected: impl Into<Value>) {
         let expected = expected.into();

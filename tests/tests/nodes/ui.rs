@@ -225,17 +225,16 @@ async fn a_site_has_a_page_and_only_that_page_asks_over_its_metered_line() {
     let is_about_site = |url: &String| url.contains("/site/");
     assert!(!browser.requests().iter().any(is_about_site));
 
-    // To the site's page by keyboard alone.
-    for key in ["/", "n", "o", "r"] {
+    // To the site's page by keyboard alone, typed faster than the browser draws.
+    browser.hold_frames().await;
+    for key in ["/", "n", "o", "r", "Enter"] {
         browser.press(key).await;
     }
+    browser.release_frames().await;
+    browser.shows(&texts("h1"), json!(["Search"])).await;
     browser
-        .shows(
-            "location.hash + ' ' + document.querySelector('main a')?.hash",
-            "#/search?q=nor #/sites/north",
-        )
+        .shows("location.hash + ' ' + document.activeElement.hash", "#/search?q=nor #/sites/north")
         .await;
-    browser.press("Enter").await;
     browser.press("Enter").await;
     browser.shows("location.hash", "#/sites/north").await;
 

@@ -250,8 +250,11 @@ document.addEventListener("input", ({ target }) => {
 });
 document.addEventListener("keydown", (event) => {
   const box = element("search");
-  if (event.key === "Enter" && event.target === box) main.querySelector("a")?.focus();
-  else if (event.key === "/" && !(event.target instanceof HTMLInputElement)) box.focus();
+  if (event.key === "Enter" && event.target === box) {
+    // Fast typing gets ahead of the frames, and the next one would remove a link of the previous view.
+    draw();
+    main.querySelector("a")?.focus();
+  } else if (event.key === "/" && !(event.target instanceof HTMLInputElement)) box.focus();
   else return;
   event.preventDefault();
 });
