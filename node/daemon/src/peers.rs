@@ -10,8 +10,9 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::invoke::retry::{Departures, classify_failure};
-use wattle_mesh_core::routing::{MAX_PEERS, Router};
+use wattle_mesh_core::routing::{MAX_PEERS, NodeSelector, Router};
 use wattle_mesh_net::{BodyStream, Reply, View};
 use wattle_node_api::{PeerCallCount, PeerCalls};
 use wattle_node_base::state::NodeState;
@@ -92,9 +93,10 @@ impl PeerClient {
         nodes.iter().for_each(|node| state.0.lost_hedge(now, *node));
     }
 
-    /// Records the time at which the nodes of `view` became unreachable.
-    pub(crate) fn update_departures(&self, view: &View) {
-        self.departures().update(self.state.now(), self.state.id(), view);
+    /// Records the time at which the nodes of `view`, and the homes in `desired`, became unreachable.
+    pub(crate) fn update_departures(&self, desired: &DesiredState, view: &View) {
+        let selector = NodeSelector { me: self.state.id(), desired, view };
+        self.departures().update(self.state.now(), &selector);
     }
 
     /// Locks the times at which nodes became unreachable.

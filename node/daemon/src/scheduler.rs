@@ -197,7 +197,7 @@ impl Scheduler {
 
     fn decide(&mut self, desired: &DesiredState) -> Vec<ReconcileAction> {
         let view = self.mesh.view();
-        self.peers.update_departures(&view);
+        self.peers.update_departures(desired, &view);
         self.providers.end_abandoned_transactions(&view);
         let now = self.state.now();
         let inputs = ReconcileInputs {

@@ -156,7 +156,8 @@ impl Machine {
     /// The view has changed: nodes may have departed or fallen silent, and waiting calls may proceed.
     pub(super) fn step_calls(&mut self, cx: &mut Cx<'_>) {
         if self.desired.apps().next().is_some() {
-            self.calls.departures.update(cx.now, self.me, &self.node);
+            let selector = NodeSelector { me: self.me, desired: &self.desired, view: &self.node };
+            self.calls.departures.update(cx.now, &selector);
         }
         for (id, outgoing) in &mut self.calls.outgoing {
             if let CallPhase::Repeating(call, _) = &mut outgoing.phase {

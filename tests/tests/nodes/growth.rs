@@ -48,3 +48,31 @@ async fn nodes_that_join_and_are_restarted_cost_no_request() {
     // Each was counted once.
     assert_eq!(seen.numbers.last(), Some(&(seen.numbers.len() as u64)), "{:?}", seen.numbers);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_not_heard_of_the_home_of_a_store_yet_costs_no_request() {
+    let mesh = TestMesh::new().await;
+    let nodes = [mesh.node("gate").http(), mesh.node("store"), mesh.node("worker")];
+    let [gate, store, mut worker] = Up::start_all(nodes).await;
+    meet(&[&gate, &store, &worker], PATIENCE).await;
+    let counter = ManifestText::of_example("counter")
+        .on("provider.counts", "store")
+        .on("component.counter", "worker");
+    gate.apply(&counter.write(&mesh, "counter.toml").await).await.ok();
+
+    let view = gate.nodes().await;
+    let address = &view.get(gate.id()).unwrap().addresses[0];
+    worker.has_saved(&store).await;
+    worker.discover(["--no-mdns", "--host-directory", "off", "--join", address]);
+    let steady = Steady::start(&[&gate]).await;
+    for _ in 0..3 {
+        // Like a new node, it starts the component before the gateway has told it of the store's node.
+        assert!(worker.stop(PATIENCE).await.success());
+        std::fs::remove_file(worker.data().join("peers.json")).unwrap();
+        worker.restart().await;
+        worker.has_saved(&store).await;
+    }
+
+    let seen = steady.stop().await;
+    assert!(seen.failed.is_empty() && !seen.numbers.is_empty(), "{seen:#?}");
+}

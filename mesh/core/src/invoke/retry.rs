@@ -91,11 +91,17 @@ fn name_target(error: CallError, target: &ComponentId, node: NodeId) -> CallErro
 pub struct Departures(BTreeMap<NodeId, Time>);
 
 impl Departures {
-    /// Updates the list from the current `view` of the node `me`.
-    pub fn update(&mut self, now: Time, me: NodeId, view: &impl MeshView) {
+    /// Updates the list from the current view and desired state.
+    ///
+    /// The record of a store can arrive before the news of its home, as on a node that has just
+    /// joined. Such a home is listed too, so that calls wait for it as for a node that restarts.
+    pub fn update(&mut self, now: Time, selector: &NodeSelector<'_, impl MeshView>) {
+        let NodeSelector { me, desired, view } = *selector;
         let departed = view.known_nodes().filter(|node| !is_callable(node, me));
+        let homes = desired.apps().flat_map(|app| app.providers.values()).filter_map(|it| it.node);
+        let unknown = homes.filter(|home| view.known_node(*home).is_none());
         let since = |id| (id, self.0.get(&id).copied().unwrap_or(now));
-        self.0 = departed.map(|node| since(node.id())).collect();
+        self.0 = departed.map(|node| node.id()).chain(unknown).map(since).collect();
     }
 
     /// Whether a node can be expected to run `target` soon: one may be starting it, or is restarting.
@@ -138,7 +144,8 @@ impl Departures {
                     && awaited.iter().all(|node| near.contains(node))
             }
             Ok(Target::Provider(spec)) => {
-                nodes.any(|node| routing::provides(spec, node.id(), node.labels()))
+                spec.node.is_some_and(|home| view.known_node(home).is_none() && is_recent(home))
+                    || nodes.any(|node| routing::provides(spec, node.id(), node.labels()))
             }
             Err(_) => false,
         }

@@ -40,9 +40,10 @@ impl Caller {
     }
 
     fn next(&mut self, retry: &mut Retry, now: Time) -> RetryStep {
-        self.departures.update(now, node(0), &self.view);
+        let selector = NodeSelector { me: node(0), desired: &self.desired, view: &self.view };
+        self.departures.update(now, &selector);
         let context = RetryContext {
-            selector: NodeSelector { me: node(0), desired: &self.desired, view: &self.view },
+            selector,
             departures: &self.departures,
             target: &target(),
             options: &LinkOptions::ONCE,
@@ -116,6 +117,26 @@ fn a_call_waits_for_an_unreachable_node_as_long_as_a_restart_takes() {
     let end = caller.gives_up_at(&mut Retry::new(unprocessed(), None), at(0));
     assert_eq!(end, at(0).plus(MAX_RESTART_TIME));
     assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), None), end), end);
+}
+
+#[test]
+fn a_call_waits_for_a_home_that_its_node_has_not_heard_of_yet() {
+    let mut caller = Caller::new(store_on(1), vec![NodeFixture::idle(0)]);
+    let mut retry = Retry::new(unprocessed(), Some(node(1)));
+    assert!(matches!(caller.next(&mut retry, at(0)), RetryStep::Wait(_)));
+    caller.view.push(NodeFixture::idle(1));
+    assert_eq!(caller.next(&mut retry, at(1)), RetryStep::Attempt(node(1)));
+}
+
+#[test]
+fn a_home_that_stays_unknown_is_waited_for_only_once() {
+    let mut caller = Caller::new(store_on(1), vec![NodeFixture::idle(0)]);
+    let end = caller.gives_up_at(&mut Retry::new(unprocessed(), Some(node(1))), at(0));
+    assert_eq!(end, at(0).plus(MAX_RESTART_TIME));
+    assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), Some(node(1))), end), end);
+    // Nor do calls wait again when it turns out to be down.
+    caller.view.push(NodeFixture::idle(1).unreachable());
+    assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), Some(node(1))), end), end);
 }
 
 #[test]
