@@ -6,7 +6,7 @@ use wattle_tests::http::get;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::ui::Ui;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::wire::Wires;
 use wattle_tests::{TestMesh, Up, requirement};
 
@@ -216,6 +216,12 @@ async fn a_site_has_a_page_and_only_that_page_asks_over_its_metered_line() {
         .await
         .ok();
     office.run(&manifest, "shop/counter", &till).await;
+    // The site's page shows the stores as they were when it was opened, for half a minute.
+    eventually("the office has tried to restore the history", PATIENCE, async || {
+        let history = office.verb(["store", "history", "shop/counts", "--site", "north"]).await;
+        holds(history.stdout.contains("trial restore passed"), history)
+    })
+    .await;
 
     let mut ui = Ui::start(&office);
     let mut browser = Browser::start().await;
