@@ -43,6 +43,11 @@ impl LabelSelector {
         self.0.is_empty()
     }
 
+    /// Whether a node could meet it.
+    pub fn is_satisfiable(&self) -> bool {
+        self.0.values().all(|values| !values.is_empty())
+    }
+
     /// Whether it has one value for each label, as Wattle 0.1 and 0.2 require.
     pub fn is_plain(&self) -> bool {
         self.0.values().all(|values| values.len() == 1)

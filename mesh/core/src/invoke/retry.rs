@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_contracts::wire::reasons::Reason;
 
@@ -21,6 +21,9 @@ use crate::time::Time;
 /// The time for which calls wait for a node that has become unreachable: a restart takes seconds.
 /// After that, calls of a target that runs only there fail at once until the node is back.
 const MAX_RESTART_TIME: Duration = Duration::from_secs(10);
+
+/// The time after the first contact with another node in which gossip may still name further ones.
+const MEETING_TIME: Duration = Duration::from_secs(3);
 
 /// The longest wait between two attempts: a component that starts on the local node is not in its view at once.
 const MAX_WAIT: Duration = Duration::from_millis(50);
@@ -86,9 +89,14 @@ fn name_target(error: CallError, target: &ComponentId, node: NodeId) -> CallErro
     }
 }
 
-/// The nodes that can't be called, each with the time at which that began.
+/// The nodes that can't be called.
 #[derive(Debug, Default)]
-pub struct Departures(BTreeMap<NodeId, Time>);
+pub struct Departures {
+    /// The time at which that began, for each of them.
+    since: BTreeMap<NodeId, Time>,
+    /// The time at which another node could first be called.
+    first_contact: Option<Time>,
+}
 
 impl Departures {
     /// Updates the list from the current view and desired state.
@@ -100,11 +108,16 @@ impl Departures {
         let departed = view.known_nodes().filter(|node| !is_callable(node, me));
         let homes = desired.apps().flat_map(|app| app.providers.values()).filter_map(|it| it.node);
         let unknown = homes.filter(|home| view.known_node(*home).is_none());
-        let since = |id| (id, self.0.get(&id).copied().unwrap_or(now));
-        self.0 = departed.map(|node| node.id()).chain(unknown).map(since).collect();
+        let since = |id| (id, self.since.get(&id).copied().unwrap_or(now));
+        self.since = departed.map(|node| node.id()).chain(unknown).map(since).collect();
+        let mut others = view.known_nodes().filter(|node| node.id() != me);
+        if self.first_contact.is_none() && others.any(|node| is_callable(&node, me)) {
+            self.first_contact = Some(now);
+        }
     }
 
-    /// Whether a node can be expected to run `target` soon: one may be starting it, or is restarting.
+    /// Whether a node can be expected to run `target` soon: one may be starting it, is restarting, or has not been
+    /// heard of yet.
     pub fn may_become_available(
         &self,
         now: Time,
@@ -112,7 +125,13 @@ impl Departures {
         target: &ComponentId,
     ) -> bool {
         let NodeSelector { me, desired, view } = *selector;
-        let is_recent = |id| self.0.get(&id).is_none_or(|at| now.since(*at) < MAX_RESTART_TIME);
+        let is_recent = |id| self.since.get(&id).is_none_or(|at| now.since(*at) < MAX_RESTART_TIME);
+        let is_meeting = self.first_contact.is_some_and(|at| now.since(at) < MEETING_TIME);
+        let may_be_met = |on: &LabelSelector| {
+            is_meeting
+                && on.is_satisfiable()
+                && !view.known_nodes().any(|node| routing::carries(node.labels(), on))
+        };
         let mut nodes =
             view.known_nodes().filter(|node| is_callable(node, me) || is_recent(node.id()));
         match desired.target(target) {
@@ -124,11 +143,11 @@ impl Departures {
                 } else {
                     desired.preferred_declaration(target)
                 };
-                spec.replicas > 0
-                    && nodes.any(|node| {
-                        let fails = node.fails(target).is_some_and(|one| Some(*one) == current);
-                        routing::carries(node.labels(), &spec.on) && !fails
-                    })
+                let is_able = nodes.any(|node| {
+                    let fails = node.fails(target).is_some_and(|one| Some(*one) == current);
+                    routing::carries(node.labels(), &spec.on) && !fails
+                });
+                spec.replicas > 0 && (is_able || may_be_met(&spec.on))
             }
             // Its election or its move ends soon, unless it waits for a node that is away.
             Ok(Target::Provider(spec)) if spec.kind.is_stateful() && spec.node.is_none() => {
@@ -137,15 +156,19 @@ impl Departures {
                 let near: Vec<NodeId> = nodes.map(|node| node.id()).collect();
                 let eligible =
                     view.known_nodes().filter(|node| routing::carries(node.labels(), &spec.on));
-                let mut awaited = wait.awaited().unwrap_or_default().to_vec();
+                let Some(mut awaited) = wait.awaited().map(<[_]>::to_vec) else { return false };
                 awaited.extend(eligible.map(|node| node.id()).filter(|_| wait.is_open()));
-                wait.awaited().is_some()
-                    && !awaited.is_empty()
-                    && awaited.iter().all(|node| near.contains(node))
+                let is_expected = |node: &NodeId| {
+                    near.contains(node) || (is_meeting && view.known_node(*node).is_none())
+                };
+                (!awaited.is_empty() || may_be_met(&spec.on)) && awaited.iter().all(is_expected)
             }
             Ok(Target::Provider(spec)) => {
-                spec.node.is_some_and(|home| view.known_node(home).is_none() && is_recent(home))
-                    || nodes.any(|node| routing::provides(spec, node.id(), node.labels()))
+                let is_unheard = match spec.node {
+                    Some(home) => view.known_node(home).is_none() && is_recent(home),
+                    None => may_be_met(&spec.on),
+                };
+                is_unheard || nodes.any(|node| routing::provides(spec, node.id(), node.labels()))
             }
             Err(_) => false,
         }

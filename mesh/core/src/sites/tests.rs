@@ -112,7 +112,15 @@ fn a_caller_without_an_instance_fails_at_once_with_the_reason() {
         let selector = NodeSelector { me: node(0), desired: &desired, view: &view };
         let error = selector.choose(&id("till"), &LinkOptions::ONCE, &[], first).unwrap_err();
         assert!(error.message.contains(reason), "{error}");
-        assert!(!Departures::default().may_become_available(Time::ZERO, &selector, &id("till")));
+        let mut departures = Departures::default();
+        let waits = |departures: &Departures, now| {
+            departures.may_become_available(now, &selector, &id("till"))
+        };
+        assert!(!waits(&departures, Time::ZERO));
+        // A node that has just met its mesh may still hear of a till, if it has a site.
+        departures.update(Time::ZERO, &selector);
+        assert_eq!(waits(&departures, Time::ZERO), !own.is_empty());
+        assert!(!waits(&departures, Time::since_start(std::time::Duration::from_secs(3))));
     }
 }
 

@@ -183,7 +183,7 @@ impl CallRouter {
     /// Forwards `request` to the store that `link` leads to.
     async fn forward_to_store(
         &self,
-        to: RemoteNode,
+        mut to: RemoteNode,
         link: &ImportTarget,
         context: &CallContext,
         request: &KeyValueRequest,
@@ -191,6 +191,14 @@ impl CallRouter {
         let payload = encode(&link.to, request)?;
         let header = call_header(context, &link.to, &CONTRACT, "handle", Encoding::Message);
         let (size, most) = (payload.len(), MAX_PAYLOAD);
+        if size > most
+            && let RemoteNode::Home(home) = &mut to
+            && self.state.view()?.node(*home).is_none()
+            && !self.state.is_gone(*home)
+        {
+            // Its version arrives with the first news of it. Boxed, since it is rare.
+            *home = Box::pin(self.wait_for_node(&link.to, &link.options, context.deadline)).await?;
+        }
         // Only a home can run version 0.1, which can't read the declaration of any other store.
         if let RemoteNode::Home(home) = to
             && size > most

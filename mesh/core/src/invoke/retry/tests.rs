@@ -1,5 +1,6 @@
 use proptest::prelude::*;
-use wattle_contracts::record::{ProviderKind, ProviderSpec};
+use wattle_contracts::id::Labels;
+use wattle_contracts::record::{ComponentSpec, ProviderKind, ProviderSpec};
 
 use super::*;
 use crate::desired_state::DesiredState;
@@ -137,6 +138,28 @@ fn a_home_that_stays_unknown_is_waited_for_only_once() {
     // Nor do calls wait again when it turns out to be down.
     caller.view.push(NodeFixture::idle(1).unreachable());
     assert_eq!(caller.gives_up_at(&mut Retry::new(unprocessed(), Some(node(1))), end), end);
+}
+
+#[test]
+fn a_node_that_has_just_met_its_mesh_waits_for_nodes_with_other_labels() {
+    let on = LabelSelector::from(Labels::from([("role".into(), "db".into())]));
+    let client = ProviderSpec {
+        on: on.clone(),
+        ..ProviderSpec::new(ProviderKind::HttpClient { hosts: Vec::new() })
+    };
+    for desired in [declared(ComponentSpec { on, ..component() }), provided(client)] {
+        let mut caller = Caller::new(desired, vec![NodeFixture::idle(0)]);
+        let gives_up_at = |caller: &mut Caller, now| {
+            caller.gives_up_at(&mut Retry::new(unprocessed(), None), now)
+        };
+        // A node that is alone expects no news.
+        assert_eq!(gives_up_at(&mut caller, at(0)), at(0));
+
+        caller.view.push(NodeFixture::idle(1));
+        let end = gives_up_at(&mut caller, at(5000));
+        assert_eq!(end, at(5000).plus(MEETING_TIME));
+        assert_eq!(gives_up_at(&mut caller, end), end);
+    }
 }
 
 #[test]
