@@ -21,7 +21,10 @@ async fn an_edit_answers_at_the_same_url_and_no_request_fails_meanwhile() {
     let (stop, stopped) = watch::channel(());
     let client = tokio::spawn(async move {
         let (mut connection, mut answers) = (HttpConnection::open(address).await, Vec::new());
-        while !stopped.has_changed().unwrap_or(true) {
+        let mut is_last = false;
+        while !is_last {
+            // The last request begins after the stop, so that it meets the last version.
+            is_last = stopped.has_changed().unwrap_or(true);
             let answer = connection.get("any.example", "/").await;
             assert_eq!(answer.status, 200, "{answer:?}");
             if answers.last() != Some(&answer.text) {
