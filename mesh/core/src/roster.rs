@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use wattle_contracts::id::{CellName, Labels, NodeId, SiteName};
 use wattle_contracts::record::{
-    OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _, StoreInstance,
+    OfflineSite, Record, RecordBody, RecordKey, Site, SiteRebuild, SiteRecord as _, StoreInstance,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -91,6 +91,9 @@ impl Roster {
                 roster.site_entry(&id).name = site.name;
             } else if let Some((id, _)) = OfflineSite::of(record) {
                 roster.site_entry(&id);
+            } else if let Some((id, _)) = SiteRebuild::of(record) {
+                // The summary of a revoked machine is void, and may have been the only record with the id.
+                roster.site_entry(&id).state = SiteState::Open;
             } else if let RecordKey::Cell(site) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
             {

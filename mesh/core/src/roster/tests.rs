@@ -180,6 +180,21 @@ fn a_member_stays_until_it_or_its_invitation_is_revoked_and_its_site_stays_longe
 }
 
 #[test]
+fn a_site_that_is_being_rebuilt_stays_although_no_record_has_the_labels_of_its_machines() {
+    let order = SiteRebuild {
+        at: NOW,
+        replaces: [node(2)].into(),
+        machines: Vec::new(),
+        stores: BTreeMap::new(),
+    };
+    let order = sign(1, SiteRebuild::key(&cell("north")), order.to_body());
+    let roster = roster(&[admission(2, 40, &[]), revocation(Revoked::Node(node(2))), order]);
+
+    assert_eq!(site_ids(&roster), ["north"]);
+    assert_eq!(roster.site(&cell("north")).unwrap().state, SiteState::Open);
+}
+
+#[test]
 fn neither_an_abandoned_summary_nor_an_undescribed_member_makes_a_site() {
     let records = [admission(2, 40, &[]), admission(3, 40, &[]), summary("harbour", 2, "till-1")];
     let described = Description { name: None, labels: labels(&[("cell", "north")]) };

@@ -74,7 +74,10 @@ impl Driver {
     pub(super) fn save_descriptions(&self) {
         let rights = self.registry.rights();
         let view = self.view.borrow().clone();
-        let is_member = |node| rights.is_on_roster(node) || view.node(node).is_some();
+        // The description of a revoked member may be all that names its site.
+        let is_member = |node| {
+            rights.is_on_roster(node) || rights.is_recorded(node) || view.node(node).is_some()
+        };
         let mut descriptions = self.registry.descriptions();
         let is_changed = descriptions.take_changes(is_member);
         let changes = is_changed.then(|| serde_json::to_vec(&*descriptions).ok()).flatten();
