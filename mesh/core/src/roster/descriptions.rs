@@ -1,4 +1,4 @@
-//! The names and labels that members last stated, which a node keeps until their revocation.
+//! The names and labels that members last stated, which a node keeps even after their revocation.
 //!
 //! Records say who is a member, but not what it is called. Gossip forgets that at a restart, a mesh of one site has no
 //! summary, and the summary of an older release drops an expired member. So each node remembers what it has seen. In a
@@ -25,7 +25,7 @@ pub struct Description {
     pub labels: Labels,
 }
 
-/// The last description of each member. Bounded by the number of members.
+/// The last description of each member. Bounded by the number of keys that members have or had.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Descriptions {
     by_node: BTreeMap<NodeId, Description>,

@@ -75,9 +75,7 @@ impl Driver {
         let rights = self.registry.rights();
         let view = self.view.borrow().clone();
         // The description of a revoked member may be all that names its site.
-        let is_member = |node| {
-            rights.is_on_roster(node) || rights.is_recorded(node) || view.node(node).is_some()
-        };
+        let is_member = |node| rights.is_recorded(node) || view.node(node).is_some();
         let mut descriptions = self.registry.descriptions();
         let is_changed = descriptions.take_changes(is_member);
         let changes = is_changed.then(|| serde_json::to_vec(&*descriptions).ok()).flatten();
