@@ -9,6 +9,7 @@ pub(crate) mod keyvalue;
 mod logging;
 pub(crate) mod messaging;
 mod outbox;
+mod passwords;
 mod pipe;
 mod requests;
 mod secrets;
@@ -81,6 +82,7 @@ static INTERFACES: &[HostInterface] = interfaces! {
     "wattle:messaging/producer" messaging::VERSION => messaging::add;
     "wattle:messaging/outbox" outbox::VERSION => outbox::add;
     "wattle:messaging/delivery" outbox::VERSION => delivery::add;
+    "wattle:passwords/hashing" passwords::VERSION => passwords::add;
     "wattle:requests/requester" requests::VERSION => requests::add_requester;
     "wattle:requests/responder" requests::VERSION => requests::add_responder;
     "wattle:secrets/store" secrets::VERSION => secrets::add;

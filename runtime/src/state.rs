@@ -262,6 +262,11 @@ impl State {
         self.call.actor.give_memory_back(bytes);
     }
 
+    /// What is left of the instance's memory limit, in bytes.
+    pub(crate) fn memory_left(&self) -> usize {
+        self.memory_left
+    }
+
     pub(crate) fn memory_refused(&self) -> bool {
         self.memory_refused
     }

@@ -14,8 +14,8 @@ use super::output::print;
 #[derive(Args)]
 pub(super) struct Add {
     /// One or more of kv, sql, blobs, messages (publish), subscription (handle messages), requests, outbox (send to one
-    /// site, or later), delivery (a message's origin and rejection), timers, config, secrets, websockets, sockets, sdk
-    /// (only copy or update the SDK) and wit (copy all WIT packages).
+    /// site, or later), delivery (a message's origin and rejection), timers, config, secrets, passwords, websockets,
+    /// sockets, sdk (only copy or update the SDK) and wit (copy all WIT packages).
     #[arg(value_name = "CAPABILITY", required = true, value_delimiter = ',')]
     capabilities: Vec<Capability>,
     /// The component; by default the only one, or the one in this folder.

@@ -104,7 +104,7 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
     let app = manifest::edit(&mut edits, &project.manifest, part, addition)?.app;
     if part.language == Language::Rust {
         // The SDK brings the world.
-        cargo::edit(&mut edits, root, part, has_sql)?;
+        cargo::edit(&mut edits, root, part, capabilities)?;
         if capabilities.contains(&Capability::Wit) {
             world::copy_all(&mut edits, part, capabilities);
         }

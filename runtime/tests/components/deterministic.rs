@@ -16,7 +16,8 @@ use wattle_runtime::{
     Limits, LogLevel,
 };
 
-use crate::common::{contract, guest_bytes, id};
+use crate::common::{self, contract, guest_bytes, id};
+use crate::passwords;
 
 /// A host in which only the clock advances, when it is read.
 #[derive(Default)]
@@ -187,4 +188,21 @@ fn a_response_is_collected_without_a_runtime_and_is_bounded() {
     assert!(long.unwrap_err().contains("a body of more than 1000 bytes"));
     let (none, _) = request(&actor(&engine, "echo", &host_services), "/", Vec::new(), 1000);
     assert!(none.unwrap_err().contains("does not export wasi:http/incoming-handler"));
+}
+
+#[test]
+fn a_password_hash_needs_no_thread_takes_virtual_time_and_has_the_same_salt_in_each_run() {
+    let run = || {
+        let host_services = Arc::new(Still::default());
+        let relay = common::component(&engine(), &passwords::relay());
+        let (config, limits) = (BTreeMap::new(), Limits::default());
+        let config = ActorConfig { id: id("a/login"), config, limits };
+        let actor = Actor::new(&relay, config, host_services.clone()).unwrap();
+        let (hash, _) = call(&actor, passwords::HASHING, "hash", "[1]");
+        assert!(host_services.clock.monotonic() > 10_000_000);
+        hash
+    };
+    let hash = run();
+    assert!(hash.starts_with("ok(\"$argon2id$"), "{hash}");
+    assert_eq!(run(), hash);
 }

@@ -13,6 +13,7 @@ mod deterministic;
 mod guests;
 mod handlers;
 mod limits;
+mod passwords;
 mod reuse;
 mod shared_code;
 #[cfg(feature = "wasi-0-3")]

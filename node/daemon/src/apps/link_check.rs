@@ -59,16 +59,17 @@ fn linked(import: &Interface) -> ImportSpec {
     ImportSpec { contract: import.contract.clone(), functions: functions.collect() }
 }
 
-/// Whether `contract` concerns only the message that is being handled. It needs no link, and is recorded because earlier
-/// releases lack it.
-pub(crate) fn is_of_handler(contract: &ContractId) -> bool {
+/// Whether `contract` needs no link, and is recorded only because earlier releases lack it.
+pub(crate) fn needs_no_link(contract: &ContractId) -> bool {
     let name = contract.unversioned();
-    name == *"wattle:requests/responder" || name == *"wattle:messaging/delivery"
+    name == *"wattle:requests/responder"
+        || name == *"wattle:messaging/delivery"
+        || name == *"wattle:passwords/hashing"
 }
 
 /// The imports that a link of `contract` covers.
 pub(crate) fn covered<'i>(imports: &'i [ImportSpec], contract: &ContractId) -> Vec<&'i ImportSpec> {
-    let linked = imports.iter().filter(|import| !is_of_handler(&import.contract));
+    let linked = imports.iter().filter(|import| !needs_no_link(&import.contract));
     linked.filter(|import| contract.covers(&import.contract)).collect()
 }
 

@@ -342,7 +342,7 @@ impl Deployer {
     ) -> Result<Arc<Actor>, String> {
         let id = ComponentId::new(app.name.clone(), name.clone());
         for ImportSpec { contract, .. } in &link_check::imports(component) {
-            let import = links.get(&id, contract).filter(|_| !link_check::is_of_handler(contract));
+            let import = links.get(&id, contract).filter(|_| !link_check::needs_no_link(contract));
             let Some(import) = import else { continue };
             // Overrides were checked when they were put, and may be another app's.
             for target in import.targets().iter().filter(|target| target.to.app == app.name) {

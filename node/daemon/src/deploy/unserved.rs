@@ -16,7 +16,7 @@ pub(super) fn warnings(actor: &Actor, app: &App, links: &Links) -> Vec<String> {
     let imports = link_check::imports(actor.component()).into_iter().map(|import| import.contract);
     let unlinked: BTreeSet<String> = imports
         .filter(|contract| {
-            links.get(id, contract).is_none() && !link_check::is_of_handler(contract)
+            links.get(id, contract).is_none() && !link_check::needs_no_link(contract)
         })
         .filter(|contract| unsupported.iter().all(|other| other.contract != *contract))
         // Compilers of some languages let every component import it.

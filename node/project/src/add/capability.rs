@@ -30,6 +30,8 @@ pub enum Capability {
     Config,
     /// Secrets.
     Secrets,
+    /// Password hashing.
+    Passwords,
     /// A WebSocket handler.
     WebSockets,
     /// Outbound TCP and UDP.
@@ -41,7 +43,7 @@ pub enum Capability {
 }
 
 impl Capability {
-    pub(super) const NAMED: [(&str, Self); 15] = [
+    pub(super) const NAMED: [(&str, Self); 16] = [
         ("kv", Self::Kv),
         ("sql", Self::Sql),
         ("blobs", Self::Blobs),
@@ -53,6 +55,7 @@ impl Capability {
         ("timers", Self::Timers),
         ("config", Self::Config),
         ("secrets", Self::Secrets),
+        ("passwords", Self::Passwords),
         ("websockets", Self::WebSockets),
         ("sockets", Self::Sockets),
         ("sdk", Self::Sdk),
@@ -90,6 +93,7 @@ impl Capability {
             Self::Delivery => &["wattle:messaging/delivery@0.2.0"],
             Self::Config => &["wasi:config/store@0.2.0-rc.1"],
             Self::Secrets => &["wattle:secrets/store@0.1.0"],
+            Self::Passwords => &["wattle:passwords/hashing@0.1.0"],
             Self::WebSockets => &["wattle:websocket/connections@0.1.0"],
             Self::Sockets => &[
                 "wasi:sockets/instance-network@0.2.12",
@@ -107,6 +111,15 @@ impl Capability {
             Self::Subscription => Some("wattle:messaging/incoming-handler@0.1.0"),
             Self::Timers => Some("wattle:timers/handler@0.1.0"),
             Self::WebSockets => Some("wattle:websocket/handler@0.1.0"),
+            _ => None,
+        }
+    }
+
+    /// The feature of the Rust SDK that it needs.
+    pub(super) fn cargo_feature(self) -> Option<&'static str> {
+        match self {
+            Self::Sql | Self::Outbox => Some("sql"),
+            Self::Passwords => Some("passwords"),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use toml_edit::InlineTable;
 
 use super::toml_file::TomlFile;
-use super::{AddError, Edits, uneditable};
+use super::{AddError, Capability, Edits, uneditable};
 use crate::Part;
 use crate::embedded::SDK_FOLDER;
 
@@ -16,7 +16,7 @@ pub(super) fn edit(
     edits: &mut Edits,
     root: &Path,
     part: &Part,
-    has_sql: bool,
+    capabilities: &[Capability],
 ) -> Result<(), AddError> {
     let path = part.folder.join(CARGO_TOML);
     let mut package = TomlFile::read(edits, &path)?;
@@ -45,8 +45,8 @@ pub(super) fn edit(
     } else if is_new {
         package.set(&["dependencies"], CRATE, InlineTable::from_iter([("workspace", true)]))?;
     }
-    if has_sql {
-        package.include(&["dependencies", CRATE], "features", "sql")?;
+    for feature in capabilities.iter().filter_map(|capability| capability.cargo_feature()) {
+        package.include(&["dependencies", CRATE], "features", feature)?;
     }
     package.save(edits);
     if inherits {
