@@ -4,6 +4,8 @@ pub(crate) mod blobs;
 pub(crate) mod kv;
 pub(crate) mod messages;
 pub(crate) mod outbox;
+#[cfg(feature = "passwords")]
+pub(crate) mod passwords;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 pub(crate) mod websockets;

@@ -7,6 +7,8 @@ pub mod http;
 pub(crate) mod kv;
 pub mod messages;
 pub(crate) mod outbox;
+#[cfg(feature = "passwords")]
+pub(crate) mod passwords;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 mod streams;

@@ -30,6 +30,8 @@ pub mod http;
 pub mod kv;
 pub mod log;
 pub mod messages;
+#[cfg(feature = "passwords")]
+pub mod passwords;
 pub mod secrets;
 #[cfg(feature = "sql")]
 pub mod sql;

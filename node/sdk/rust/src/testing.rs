@@ -80,7 +80,7 @@ pub fn published() -> Vec<Message> {
 /// Takes the messages that were sent to one site since the last call, each with that site.
 pub fn sent() -> Vec<(String, Message)> {
     with(|state| {
-        let new = state.outbox.committed.sent.iter_mut().filter(|sent| !sent.is_taken);
+        let new = state.outbox.sent().filter(|sent| !sent.is_taken);
         let taken = new.map(|sent| {
             sent.is_taken = true;
             (sent.site.clone(), sent.message.clone())
@@ -104,8 +104,7 @@ pub fn deliver<E>(
 ) -> Outcome {
     let id = message.id.clone();
     let has_expired = with(|state| {
-        let mut sent = state.outbox.committed.sent.iter();
-        sent.any(|sent| sent.message.id == id && sent.outcome == Outcome::Expired)
+        state.outbox.sent().any(|sent| sent.message.id == id && sent.outcome == Outcome::Expired)
     });
     if has_expired {
         return Outcome::Expired;
@@ -119,7 +118,7 @@ pub fn deliver<E>(
             None if is_handled => Outcome::Handled,
             None => Outcome::Waiting,
         };
-        let sent = state.outbox.committed.sent.iter_mut().find(|sent| sent.message.id == id);
+        let sent = state.outbox.sent().find(|sent| sent.message.id == id);
         if let Some(sent) = sent {
             sent.outcome = outcome.clone();
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Service, reach, with};
+use super::{Service, outbox, reach, with};
 use crate::messages::{ALREADY_REPLIED, Message, MessageId, NO_REQUEST};
 use crate::{Error, ErrorKind, Result};
 
@@ -15,8 +15,6 @@ pub(crate) struct Broker {
     pub(crate) published: Vec<Message>,
     pub(crate) responders: BTreeMap<String, Responder>,
     pub(crate) has_outbox: bool,
-    /// The durable messages of the open transaction, if there is an outbox.
-    pub(super) uncommitted: Option<Vec<Message>>,
     /// The reply to each request that is being handled, innermost last.
     replies: Vec<Option<Vec<u8>>>,
     sequence: u64,
@@ -37,12 +35,9 @@ pub(crate) fn publish(subject: &str, body: &[u8]) -> Result<()> {
 
 pub(crate) fn publish_durable(subject: &str, body: &[u8]) -> Result<MessageId> {
     let message = accept(subject, body)?;
-    with(|state| {
-        let id = state.broker.next_id();
-        let Broker { published, uncommitted, .. } = &mut state.broker;
-        uncommitted.as_mut().unwrap_or(published).push(Message { id: Some(id.clone()), ..message });
-        Ok(id)
-    })
+    let id = with(|state| state.broker.next_id());
+    outbox::stage(Message { id: Some(id.clone()), ..message })?;
+    Ok(id)
 }
 
 pub(crate) fn request(subject: &str, body: &[u8], _timeout: Duration) -> Result<Vec<u8>> {

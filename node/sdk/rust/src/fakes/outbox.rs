@@ -1,5 +1,9 @@
 //! An outbox that records the messages to one site, and publishes scheduled ones by the test's clock.
 
+#[cfg(feature = "sql")]
+mod transactions;
+
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use super::messages::accept;
@@ -12,17 +16,30 @@ const MAX_KEY: usize = 255;
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    pub(crate) committed: Tables,
-    /// The tables as the open transaction sees them.
-    pub(super) draft: Option<Tables>,
+    /// The tables of each database.
+    committed: BTreeMap<String, Tables>,
+    /// The open transactions. A message joins the last, which is the newest.
+    drafts: Vec<Draft>,
     /// The message that is being handled.
     pub(crate) handling: Option<Handling>,
     pub(crate) origin_app: Option<String>,
 }
 
+/// An open transaction.
+#[cfg_attr(not(feature = "sql"), expect(dead_code, reason = "only SQL begins one"))]
+struct Draft {
+    id: u64,
+    database: String,
+    /// The tables as it sees them. `None` once an error has rolled it back.
+    tables: Option<Tables>,
+    savepoints: Vec<(String, Tables)>,
+}
+
 #[derive(Default, Clone)]
-pub(crate) struct Tables {
-    pub(crate) sent: Vec<Sent>,
+struct Tables {
+    /// The durable messages that are published at the commit.
+    staged: Vec<Message>,
+    sent: Vec<Sent>,
     /// In the order of their scheduling.
     scheduled: Vec<Scheduled>,
 }
@@ -50,35 +67,23 @@ pub(crate) struct Handling {
     pub(crate) rejection: Option<String>,
 }
 
-impl State {
-    /// Publishes the committed messages that are due, and expires those whose deadline has passed.
-    pub(crate) fn catch_up(&mut self) {
-        if self.outbox.draft.is_some() {
-            return;
-        }
-        let now = self.now;
-        let scheduled = &mut self.outbox.committed.scheduled;
-        let mut due: Vec<_> = scheduled.extract_if(.., |one| one.due <= now).collect();
-        due.sort_by_key(|one| one.due);
-        for Scheduled { due, mut message, to, .. } in due {
-            message.id = Some(self.broker.next_id());
-            match to {
-                Some(to) => self.add_sent(to, message, due),
-                None => self.broker.published.push(message),
-            }
-        }
-
-        for sent in &mut self.outbox.committed.sent {
-            if sent.outcome == Outcome::Waiting && sent.deadline.is_some_and(|time| time < now) {
-                sent.outcome = Outcome::Expired;
-            }
-        }
+impl Outbox {
+    /// The committed messages to one site.
+    pub(crate) fn sent(&mut self) -> impl Iterator<Item = &mut Sent> {
+        self.committed.values_mut().flat_map(|tables| &mut tables.sent)
     }
 
-    fn tables(&mut self) -> &mut Tables {
-        self.outbox.draft.as_mut().unwrap_or(&mut self.outbox.committed)
+    /// The tables of the newest transaction, or else of the database `default`.
+    fn tables(&mut self) -> Result<&mut Tables> {
+        let Some(draft) = self.drafts.last_mut() else {
+            return Ok(self.committed.entry("default".into()).or_default());
+        };
+        let why = "the outbox's transaction was rolled back by an earlier error";
+        draft.tables.as_mut().ok_or_else(|| Error::other(why))
     }
+}
 
+impl Tables {
     fn add_sent(
         &mut self,
         Destination { site, deadline }: Destination,
@@ -86,23 +91,67 @@ impl State {
         start: Duration,
     ) {
         let deadline = deadline.map(|time| on_test_clock(time, start));
-        let sent = Sent { site, message, outcome: Outcome::Waiting, is_taken: false, deadline };
-        self.tables().sent.push(sent);
+        self.sent.push(Sent {
+            site,
+            message,
+            outcome: Outcome::Waiting,
+            is_taken: false,
+            deadline,
+        });
     }
+}
+
+impl State {
+    /// Publishes the committed messages that are due, and expires those whose deadline has passed.
+    pub(crate) fn catch_up(&mut self) {
+        let now = self.now;
+        for (database, tables) in &mut self.outbox.committed {
+            if self.outbox.drafts.iter().any(|draft| draft.database == *database) {
+                continue;
+            }
+            self.broker.published.append(&mut tables.staged);
+            let mut due: Vec<_> = tables.scheduled.extract_if(.., |one| one.due <= now).collect();
+            due.sort_by_key(|one| one.due);
+            for Scheduled { due, mut message, to, .. } in due {
+                message.id = Some(self.broker.next_id());
+                match to {
+                    Some(to) => tables.add_sent(to, message, due),
+                    None => self.broker.published.push(message),
+                }
+            }
+
+            for sent in &mut tables.sent {
+                if sent.outcome == Outcome::Waiting && sent.deadline.is_some_and(|time| time < now)
+                {
+                    sent.outcome = Outcome::Expired;
+                }
+            }
+        }
+    }
+}
+
+/// Publishes a durable message, with the open transaction if there is an outbox.
+pub(super) fn stage(message: Message) -> Result<()> {
+    with(|state| {
+        if state.broker.has_outbox && !state.outbox.drafts.is_empty() {
+            state.outbox.tables()?.staged.push(message);
+        } else {
+            state.broker.published.push(message);
+        }
+        Ok(())
+    })
 }
 
 pub(crate) fn send(to: Destination, subject: &str, body: &[u8]) -> Result<MessageId> {
     let message = accept(subject, body)?;
-    in_outbox(|state| {
-        let id = state.broker.next_id();
-        state.add_sent(to, Message { id: Some(id.clone()), ..message }, state.now);
-        id
-    })
+    let id = with(|state| state.broker.next_id());
+    in_outbox(|tables, now| tables.add_sent(to, Message { id: Some(id.clone()), ..message }, now))?;
+    Ok(id)
 }
 
 pub(crate) fn outcome(id: &MessageId) -> Result<Outcome> {
-    in_outbox(|state| {
-        let found = state.tables().sent.iter().find(|sent| sent.message.id.as_ref() == Some(id));
+    in_outbox(|tables, _| {
+        let found = tables.sent.iter().find(|sent| sent.message.id.as_ref() == Some(id));
         found.map_or(Outcome::Unknown, |sent| sent.outcome.clone())
     })
 }
@@ -116,9 +165,9 @@ pub(crate) fn schedule(
 ) -> Result<()> {
     let message = accept(subject, body)?;
     cancel(key)?;
-    in_outbox(|state| {
-        let due = on_test_clock(due, state.now);
-        state.tables().scheduled.push(Scheduled { key: key.into(), due, message, to });
+    in_outbox(|tables, now| {
+        let due = on_test_clock(due, now);
+        tables.scheduled.push(Scheduled { key: key.into(), due, message, to });
     })
 }
 
@@ -126,7 +175,7 @@ pub(crate) fn cancel(key: &str) -> Result<bool> {
     if !(1..=MAX_KEY).contains(&key.len()) {
         return Err(Error::invalid(format!("a key has 1 to {MAX_KEY} bytes")));
     }
-    in_outbox(|state| state.tables().scheduled.extract_if(.., |one| one.key == key).count() > 0)
+    in_outbox(|tables, _| tables.scheduled.extract_if(.., |one| one.key == key).count() > 0)
 }
 
 pub(crate) fn origin() -> Option<String> {
@@ -145,14 +194,15 @@ pub(crate) fn reject(reason: &str) -> Result<()> {
     })
 }
 
-fn in_outbox<T>(work: impl FnOnce(&mut State) -> T) -> Result<T> {
+/// Passes the current tables and the time to `work`.
+fn in_outbox<T>(work: impl FnOnce(&mut Tables, Duration) -> T) -> Result<T> {
     reach(Service::Sql)?;
     with(|state| {
         if !state.broker.has_outbox {
             let why = "the provider has no outbox: call `testing::use_outbox`";
             return Err(Error::new(ErrorKind::NotFound, why));
         }
-        let value = work(state);
+        let value = work(state.outbox.tables()?, state.now);
         state.catch_up();
         Ok(value)
     })

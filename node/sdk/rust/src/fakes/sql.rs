@@ -1,27 +1,43 @@
-//! SQLite in memory, with a node's rules for parameters, transactions and errors.
+//! A connection or a transaction, with a node's rules for `BEGIN`, `COMMIT`, `ROLLBACK` and savepoints.
+
+// This file is the node's own parser.
+mod control;
+mod sqlite;
 
 use std::cell::Cell;
 use std::rc::Rc;
 
-use rusqlite::config::DbConfig;
-use rusqlite::types::Value as Stored;
-use rusqlite::{Connection, ErrorCode, Statement};
+use rusqlite::Connection;
 
+use self::control::SqlControl;
+use self::sqlite::{connect, convert};
 use super::{Service, reach, with};
 use crate::sql::{Rows, Value};
 use crate::{Error, ErrorKind, Result};
 
+/// The savepoint that `BEGIN` sets inside a transaction.
+const BLOCK: &str = "wattle_block";
+
 #[derive(Debug)]
 pub(crate) struct Session {
+    database: String,
     connection: Rc<Connection>,
-    mode: Cell<Mode>,
+    /// Whether the function `begin` has made it. Any error then rolls it back, and no statement can commit it.
+    is_transaction: bool,
+    phase: Cell<Phase>,
+    /// The id of its transaction in the outbox.
+    draft: Cell<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum Phase {
     Autocommit,
-    Transaction,
-    Ended,
+    Open,
+    /// A `SAVEPOINT` has begun the transaction, so releasing it commits.
+    InSavepoint,
+    /// A `BEGIN` is open inside a transaction of the function `begin`.
+    InBlock,
+    RolledBack,
 }
 
 impl Session {
@@ -31,31 +47,22 @@ impl Session {
             None => Rc::new(connect().map_err(convert)?),
         };
         with(|state| state.databases.insert(name.into(), Rc::clone(&connection)));
-        Ok(Self { connection, mode: Mode::Autocommit.into() })
+        let (phase, draft) = (Phase::Autocommit.into(), 0.into());
+        Ok(Self { database: name.into(), connection, is_transaction: false, phase, draft })
     }
 
     pub(crate) fn begin(&self) -> Result<Self> {
-        self.script("BEGIN")?;
-        with(|state| {
-            if state.broker.has_outbox {
-                state.broker.uncommitted.get_or_insert_default();
-                state.outbox.draft.get_or_insert_with(|| state.outbox.committed.clone());
-            }
-        });
-        Ok(Self { connection: Rc::clone(&self.connection), mode: Mode::Transaction.into() })
+        if self.phase.get() != Phase::Autocommit {
+            return Err(nested());
+        }
+        let mut transaction = Self::open(&self.database)?;
+        transaction.is_transaction = true;
+        transaction.start(Phase::Open)?;
+        Ok(transaction)
     }
 
     pub(crate) fn commit(self) -> Result<()> {
-        self.script("COMMIT")?;
-        self.mode.set(Mode::Ended);
-        with(|state| {
-            state.broker.published.extend(state.broker.uncommitted.take().unwrap_or_default());
-            if let Some(draft) = state.outbox.draft.take() {
-                state.outbox.committed = draft;
-            }
-            state.catch_up();
-        });
-        Ok(())
+        self.end(true)
     }
 
     pub(crate) fn execute(&self, statement: &str, params: Vec<Value>) -> Result<u64> {
@@ -66,7 +73,22 @@ impl Session {
     }
 
     pub(crate) fn query(&self, statement: &str, params: Vec<Value>) -> Result<Rows> {
-        self.check().and_then(|()| self.run(statement, &params)).inspect_err(|_| self.roll_back())
+        let result = match SqlControl::parse(statement) {
+            None => self.run(statement, &params),
+            Some(_) if !params.is_empty() => {
+                Err(Error::invalid("a transaction statement takes no parameters"))
+            }
+            Some(control) => self
+                .control(control, statement)
+                .map(|()| Rows { columns: Vec::new(), rows: Vec::new() }),
+        };
+        result.inspect_err(|error| {
+            // SQLite rolls back by itself after `OR ROLLBACK`.
+            let is_lost = error.kind() == ErrorKind::Unavailable || self.connection.is_autocommit();
+            if self.is_transaction || is_lost {
+                self.fail();
+            }
+        })
     }
 
     /// Runs any number of statements without parameters.
@@ -75,13 +97,18 @@ impl Session {
         self.connection.execute_batch(statements).map_err(convert)
     }
 
+    fn run(&self, statement: &str, params: &[Value]) -> Result<Rows> {
+        self.check()?;
+        sqlite::run(&self.connection, statement, params)
+    }
+
     fn check(&self) -> Result<()> {
-        match self.mode.get() {
-            Mode::Ended => Err(Error::new(
+        match self.phase.get() {
+            Phase::RolledBack => Err(Error::new(
                 ErrorKind::RolledBack,
                 "the transaction was rolled back by an earlier error",
             )),
-            Mode::Autocommit if !self.connection.is_autocommit() => Err(Error::new(
+            Phase::Autocommit if !self.connection.is_autocommit() => Err(Error::new(
                 ErrorKind::Busy,
                 "a transaction is open on this database: run the statement in it",
             )),
@@ -89,110 +116,128 @@ impl Session {
         }
     }
 
-    fn run(&self, statement: &str, params: &[Value]) -> Result<Rows> {
-        let mut prepared = self.connection.prepare(statement).map_err(convert)?;
-        bind(&mut prepared, params)?;
-        let is_boolean = |declared: &str| matches!(&*declared.to_lowercase(), "bool" | "boolean");
-        let (columns, booleans): (Vec<_>, Vec<_>) = prepared
-            .columns()
-            .map(|column| (column.name().to_owned(), column.decl_type().is_some_and(is_boolean)))
-            .unzip();
-        let rows = prepared.raw_query().mapped(|row| {
-            booleans
-                .iter()
-                .enumerate()
-                .map(|(index, is_boolean)| Ok(lift(row.get(index)?, *is_boolean)))
-                .collect()
-        });
-        let rows = rows.collect::<Result<_, _>>().map_err(convert)?;
-        if self.connection.is_autocommit() != (self.mode.get() == Mode::Autocommit) {
-            let _ = self.connection.execute_batch("ROLLBACK");
-            return Err(Error::new(
-                ErrorKind::Refused,
-                "a statement may not begin or end a transaction: use `begin` and `commit`",
-            ));
+    fn control(&self, control: SqlControl<'_>, statement: &str) -> Result<()> {
+        use SqlControl::{
+            Begin, End, Malformed, Release, RollBackTo, Savepoint, SetModes, TwoPhase,
+        };
+        if self.is_transaction {
+            self.check()?;
         }
-        Ok(Rows { columns, rows })
+        match (control, self.phase.get()) {
+            (TwoPhase, _) => Err(refused("two-phase commit is not supported")),
+            (Malformed, _) => Err(Error::invalid(
+                "the transaction statement is followed by more text: run statements one by one",
+            )),
+            (Begin { modes: Some(_) }, Phase::Autocommit) => Err(no_modes()),
+            (Begin { .. }, Phase::Autocommit) => self.start(Phase::Open),
+            (Begin { modes }, Phase::Open) if self.is_transaction => {
+                modes.map_or_else(|| self.begin_block(), |_| Err(no_modes()))
+            }
+            (Begin { .. }, _) => Err(nested()),
+            (Savepoint(name), Phase::Autocommit) => {
+                self.start(Phase::InSavepoint)?;
+                self.savepoint(statement, name).or_else(|error| self.end(false).and(Err(error)))
+            }
+            (End { commit: false, chain: false }, Phase::Autocommit) => Ok(()),
+            (_, Phase::Autocommit) => {
+                Err(refused("no transaction is open on this connection: run BEGIN first"))
+            }
+            (End { commit, chain }, Phase::InBlock) => {
+                self.end_block(commit)?;
+                if chain { self.begin_block() } else { Ok(()) }
+            }
+            (End { .. }, _) if self.is_transaction => Err(refused(
+                "a statement can't end a transaction that no BEGIN statement has opened: call `commit`",
+            )),
+            (End { commit, chain }, _) => {
+                self.end(commit)?;
+                if chain { self.start(Phase::Open) } else { Ok(()) }
+            }
+            (SetModes, _) => self.check().and(Err(no_modes())),
+            (Savepoint(name), _) => self.savepoint(statement, name),
+            (RollBackTo(name), _) => self.roll_back_to(statement, name),
+            (Release(name), _) => self.release(statement, name),
+        }
     }
 
-    fn roll_back(&self) {
-        if self.mode.get() == Mode::Transaction {
-            self.mode.set(Mode::Ended);
+    fn start(&self, phase: Phase) -> Result<()> {
+        self.script("BEGIN")?;
+        self.phase.set(phase);
+        self.draft.set(with(|state| state.outbox.begin(&self.database)));
+        Ok(())
+    }
+
+    /// Ends the transaction, even if it fails to commit.
+    fn end(&self, commit: bool) -> Result<()> {
+        let outcome = if commit { self.script("COMMIT") } else { Ok(()) };
+        let is_committed = commit && outcome.is_ok();
+        if !is_committed {
+            self.fail();
+        }
+        self.phase.set(Phase::Autocommit);
+        with(|state| state.end_draft(self.draft.get()));
+        outcome
+    }
+
+    /// Rolls back the transaction, if one is open. Later statements and messages fail until it is ended.
+    fn fail(&self) {
+        if !matches!(self.phase.get(), Phase::Autocommit | Phase::RolledBack) {
+            self.phase.set(Phase::RolledBack);
             // This fails only if SQLite has rolled back by itself.
             let _ = self.connection.execute_batch("ROLLBACK");
-            with(|state| {
-                state.broker.uncommitted = None;
-                state.outbox.draft = None;
-                state.catch_up();
-            });
+            with(|state| state.outbox.fail(self.draft.get()));
         }
+    }
+
+    fn begin_block(&self) -> Result<()> {
+        self.savepoint(&format!("SAVEPOINT {BLOCK}"), BLOCK)?;
+        self.phase.set(Phase::InBlock);
+        Ok(())
+    }
+
+    fn end_block(&self, commit: bool) -> Result<()> {
+        if !commit {
+            self.roll_back_to(&format!("ROLLBACK TO {BLOCK}"), BLOCK)?;
+        }
+        self.phase.set(Phase::Open);
+        self.release(&format!("RELEASE {BLOCK}"), BLOCK)
+    }
+
+    fn savepoint(&self, statement: &str, name: &str) -> Result<()> {
+        self.run(statement, &[])?;
+        with(|state| state.outbox.save(self.draft.get(), name));
+        Ok(())
+    }
+
+    fn roll_back_to(&self, statement: &str, name: &str) -> Result<()> {
+        self.run(statement, &[])?;
+        with(|state| state.outbox.roll_back_to(self.draft.get(), name));
+        Ok(())
+    }
+
+    fn release(&self, statement: &str, name: &str) -> Result<()> {
+        self.run(statement, &[])?;
+        let was_first = with(|state| state.outbox.release(self.draft.get(), name));
+        if was_first && self.phase.get() == Phase::InSavepoint { self.end(true) } else { Ok(()) }
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.roll_back();
-    }
-}
-
-fn connect() -> rusqlite::Result<Connection> {
-    let connection = Connection::open_in_memory()?;
-    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
-    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
-    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
-    Ok(connection)
-}
-
-/// Binds `$2` to the second value. SQLite itself would number the parameters in the order of their appearance.
-fn bind(prepared: &mut Statement<'_>, params: &[Value]) -> Result<()> {
-    let mismatch = || {
-        Error::invalid(format!("{} values don't match the statement's parameters", params.len()))
-    };
-    let mut last = 0;
-    for index in 1..=prepared.parameter_count() {
-        let digits =
-            prepared.parameter_name(index).and_then(|name| name.get(1..)?.split("::").next());
-        let number = digits.and_then(|digits| digits.parse().ok()).unwrap_or(index);
-        let value =
-            number.checked_sub(1).and_then(|index| params.get(index)).ok_or_else(mismatch)?;
-        prepared.raw_bind_parameter(index, lower(value.clone())?).map_err(convert)?;
-        last = last.max(number);
-    }
-    if last == params.len() { Ok(()) } else { Err(mismatch()) }
-}
-
-fn lower(value: Value) -> Result<Stored> {
-    Ok(match value {
-        Value::Null => Stored::Null,
-        Value::Boolean(value) => Stored::Integer(value.into()),
-        Value::Integer(value) => Stored::Integer(value),
-        Value::Real(value) if value.is_nan() => {
-            return Err(Error::invalid("SQLite can't store NaN: pass null or a text"));
+        if self.phase.get() != Phase::Autocommit {
+            let _ = self.end(false);
         }
-        Value::Real(value) => Stored::Real(value),
-        Value::Text(value) => Stored::Text(value),
-        Value::Blob(value) => Stored::Blob(value),
-    })
-}
-
-fn lift(value: Stored, is_boolean: bool) -> Value {
-    match value {
-        Stored::Null => Value::Null,
-        Stored::Integer(value @ (0 | 1)) if is_boolean => Value::Boolean(value == 1),
-        Stored::Integer(value) => Value::Integer(value),
-        Stored::Real(value) => Value::Real(value),
-        Stored::Text(value) => Value::Text(value),
-        Stored::Blob(value) => Value::Blob(value),
     }
 }
 
-fn convert(error: rusqlite::Error) -> Error {
-    let message = error.to_string();
-    let kind = match error.sqlite_error_code() {
-        Some(ErrorCode::ConstraintViolation) => ErrorKind::Constraint,
-        // SQLite has no code for this error.
-        _ if message.starts_with("no such table") => ErrorKind::NotFound,
-        _ => ErrorKind::Invalid,
-    };
-    Error::new(kind, message)
+fn refused(why: &str) -> Error {
+    Error::new(ErrorKind::Refused, why)
+}
+
+fn nested() -> Error {
+    refused("a transaction is already open on this connection: end it first, or use SAVEPOINT")
+}
+
+fn no_modes() -> Error {
+    Error::invalid("SQLite has no transaction modes")
 }

@@ -17,19 +17,27 @@ pub(crate) fn send(id: &str, message: Message) -> Result<()> {
     change(id, |client| client.received.push(message))
 }
 
-pub(crate) fn close(id: &str, _code: u16, _reason: &str) -> Result<()> {
+pub(crate) fn close(id: &str, code: u16, _reason: &str) -> Result<()> {
+    if !matches!(code, 1000..=1003 | 1007..=1013 | 3000..=4999) {
+        return Err(Error::invalid(format!(
+            "{code} can't be sent as a close code; use 1000, or 4000 to 4999 for your own"
+        )));
+    }
     change(id, |client| client.is_closed = true)
 }
 
 pub(crate) fn join(id: &str, group: &str) -> Result<()> {
+    check_group(group)?;
     change(id, |client| client.groups.insert(group.into())).map(drop)
 }
 
 pub(crate) fn leave(id: &str, group: &str) -> Result<()> {
+    check_group(group)?;
     change(id, |client| client.groups.remove(group)).map(drop)
 }
 
 pub(crate) fn broadcast(group: &str, message: Message) -> Result<Delivery> {
+    check_group(group)?;
     with(|state| {
         let mut connections = 0;
         for client in state.clients.values_mut() {
@@ -40,6 +48,10 @@ pub(crate) fn broadcast(group: &str, message: Message) -> Result<Delivery> {
         }
         Ok(Delivery { connections, missed_gateways: 0 })
     })
+}
+
+fn check_group(group: &str) -> Result<()> {
+    if group.is_empty() { Err(Error::invalid("the group's name is empty")) } else { Ok(()) }
 }
 
 fn change<T>(id: &str, work: impl FnOnce(&mut Client) -> T) -> Result<T> {

@@ -1,18 +1,34 @@
 //! The behaviour that the fakes share with a node.
 
+mod statements;
+
 use std::io::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
 use wattle_sdk::messages::{Destination, MessageId, Outcome};
-use wattle_sdk::{Error, ErrorKind, Result, blobs, config, kv, messages, secrets, sql};
+use wattle_sdk::{
+    Error, ErrorKind, Result, blobs, config, kv, messages, passwords, secrets, sql, websockets,
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) fn all() -> Result<()> {
-    [settings, key_value, rows, transactions, objects, messaging, scheduling, sending]
-        .iter()
-        .try_for_each(|check| check())
+    [
+        settings,
+        hashing,
+        key_value,
+        rows,
+        transactions,
+        statements::all,
+        objects,
+        messaging,
+        broadcasting,
+        scheduling,
+        sending,
+    ]
+    .iter()
+    .try_for_each(|check| check())
 }
 
 #[track_caller]
@@ -27,6 +43,23 @@ fn settings() -> Result<()> {
     fails(config::get::<bool>("tax"), ErrorKind::Invalid);
     fails(config::require::<u8>("other"), ErrorKind::NotFound);
     assert_eq!((&*secrets::require("token")?, secrets::get("other")?), ("sesame", None));
+    Ok(())
+}
+
+fn hashing() -> Result<()> {
+    let hash = passwords::hash("tea")?;
+    assert!(hash.starts_with("$argon2id$v=19$") && hash != passwords::hash("tea")?);
+    assert!(passwords::verify("tea", &hash)? && !passwords::verify("Tea", &hash)?);
+    // From the reference implementation of Argon2.
+    let known = "$argon2id$v=19$m=64,t=3,p=2$c2FsdCBvZiBhIHRlc3Q$jgHVQ9dsFbSvkBQLXiFZd/mUW1WRtv0v";
+    assert!(passwords::verify("grüner Tee", known)?);
+    for malformed in ["tea", "$argon2id$v=19$m=64,t=3,p=2", &known.replace("t=3", "t=0")] {
+        fails(passwords::verify("tea", malformed), ErrorKind::Invalid);
+    }
+    for (cost, absurd) in [("m=64", "m=4000000000"), ("t=3", "t=4000000"), ("p=2", "p=4000")] {
+        fails(passwords::verify("tea", &known.replace(cost, absurd)), ErrorKind::TooLarge);
+    }
+    fails(passwords::hash([0; 65537]), ErrorKind::TooLarge);
     Ok(())
 }
 
@@ -135,6 +168,13 @@ fn messaging() -> Result<()> {
     fails(messages::reply(""), ErrorKind::Invalid);
     messages::publish_durable("checks.note", messages::json(&"durable")?)?;
     assert_eq!(messages::request("checks.shout", "tea", Duration::from_secs(25))?, b"TEA");
+    Ok(())
+}
+
+fn broadcasting() -> Result<()> {
+    assert_eq!(websockets::broadcast("nobody", "text")?.connections, 0);
+    fails(websockets::broadcast("", "text"), ErrorKind::Invalid);
+    fails(websockets::Connection("any".into()).close(1005, ""), ErrorKind::Invalid);
     Ok(())
 }
 

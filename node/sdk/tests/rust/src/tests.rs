@@ -23,7 +23,7 @@ fn the_fakes_pass_the_checks_of_a_real_node() -> Result<()> {
         testing::request(route, "GET", "/events", "")?.body(),
         r#"["durable","later from default","scheduled","sent from default","timer service"]"#
     );
-    assert_eq!(testing::logged(), vec![(log::Level::Info, "received checks.note".into()); 2]);
+    assert_eq!(testing::logged(), vec![(log::Level::Info, "received checks.note".into()); 3]);
     Ok(())
 }
 

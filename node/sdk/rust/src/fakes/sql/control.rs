@@ -1,0 +1,1 @@
+../../../../../../contracts/src/provider/sql_control.rs
