@@ -7,6 +7,7 @@ mod backend;
 mod bridge;
 mod exactly_once;
 mod followers;
+mod gateway;
 mod grant;
 mod messaging;
 mod migrations;
@@ -48,8 +49,8 @@ pub use written::{MAX_TEXT_FILE, as_toml, decode, read_limited, too_large, with_
 
 use crate::id::{AppName, LabelSelector, LocalName, SubjectPattern};
 use crate::record::{
-    BridgeSpec, FromNode, HttpRoute, LimitSpec, LinkSpec, ProviderKind, ReplicaRange, SiteInputs,
-    SubscriptionSpec, TimerSpec, UpdatePolicy,
+    BridgeSpec, FromNode, GatewaySpec, HttpRoute, LimitSpec, LinkSpec, ProviderKind, ReplicaRange,
+    SiteInputs, SubscriptionSpec, TimerSpec, UpdatePolicy,
 };
 
 /// A checked manifest.
@@ -75,6 +76,8 @@ pub struct Manifest {
     pub timers: Vec<TimerSpec>,
     /// The values that it takes from each site.
     pub site: SiteInputs,
+    /// The address and the name under which each site serves it.
+    pub gateway: Option<Box<GatewaySpec>>,
     /// The policy for rolling out a new version.
     pub update: UpdatePolicy,
 }
@@ -108,6 +111,8 @@ pub struct ManifestComponent {
     pub on: LabelSelector,
     /// The label for each of whose values there is an independent instance.
     pub per: Option<String>,
+    /// Whether each replica keeps `wasi:cli/run` running.
+    pub service: bool,
     /// Its `wasi:config` values.
     pub config: BTreeMap<String, String>,
     /// The values that it reads from the node that it runs on.

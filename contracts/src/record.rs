@@ -16,10 +16,12 @@ mod config;
 mod drain_report;
 mod followers;
 mod from_node;
+mod gateway;
 mod grant;
 mod handler;
 mod hardening;
 mod home_claims;
+mod https;
 mod in_text;
 mod key;
 mod key_rotation;
@@ -78,6 +80,7 @@ pub use config::{ConfigKey, ConfigRecord};
 pub use drain_report::DrainReport;
 pub use followers::{FollowerSpec, HistorySpec};
 pub use from_node::FromNode;
+pub use gateway::{GatewayHost, GatewaySpec};
 pub use grant::{
     AccessRequest, Denial, Grant, GrantError, ResolvesToLocalHost, Rule, SocketProtocol,
     allowed_addresses, check_socket_pattern, host_matches, hosts_allow, hosts_allow_socket,
@@ -86,6 +89,7 @@ pub use grant::{
 pub use handler::{ComponentHandlers, Handler, HandlerKey, Work};
 pub use hardening::Hardening;
 pub use home_claims::{HomeClaims, HomeRole, StoreInstance, StoreSite};
+pub use https::{HttpsRoot, SiteCertificate};
 pub use key::{RecordKey, RecordKeyError};
 pub use key_rotation::KeyRotationRecord;
 pub use link::{Link, LinkKey, LinkOptions};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 
-use crate::IfEvent;
+use crate::{FLOATING_LABEL, IfEvent};
 
 /// The interface index of an address, and the peer address on a point-to-point link.
 type AddressBinding = (u32, Option<IpAddr>);
@@ -52,6 +52,11 @@ impl Addresses {
 /// IPv6 sets `Local` only on such links.
 fn read(message: &AddressMessage) -> Option<(IpNet, AddressBinding)> {
     let attributes = || message.attributes.iter();
+    if attributes()
+        .any(|it| matches!(it, AddressAttribute::Label(label) if label == FLOATING_LABEL))
+    {
+        return None;
+    }
     let address = attributes().find_map(|attribute| match attribute {
         AddressAttribute::Address(address) => Some(*address),
         _ => None,
@@ -101,6 +106,15 @@ mod tests {
         for own in ["10.0.0.1", "fd00::1", "192.0.2.1", "fd01::1"] {
             assert_eq!(addresses.next_event(), up(own));
         }
+        assert_eq!(addresses.next_event(), None);
+    }
+
+    #[test]
+    fn a_floating_address_is_not_reported() {
+        let mut addresses = Addresses::default();
+        let mut floating = link(1, "10.0.0.9", "10.0.0.9");
+        floating.attributes.push(AddressAttribute::Label(FLOATING_LABEL.into()));
+        addresses.add(&floating);
         assert_eq!(addresses.next_event(), None);
     }
 

@@ -22,6 +22,9 @@ pub use netlink::IfWatcher;
 #[cfg(not(target_os = "linux"))]
 pub use polling::IfWatcher;
 
+/// The label of a site's floating address. Such an address is not reported: a peer that dials it may reach another node.
+pub const FLOATING_LABEL: &str = "wattle:floating";
+
 /// A change of the local addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfEvent {

@@ -89,6 +89,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
         private: raw.private,
         timers,
         site: Default::default(),
+        gateway: super::gateway::gateway(at, &raw)?.map(Box::new),
         update,
     };
     Ok(Manifest { site: site::inputs(at, &raw, &manifest)?, ..manifest })
@@ -150,6 +151,7 @@ fn component(
         spread: raw.spread.as_ref().map(|key| label(at, key)).transpose()?,
         on: selector(at, &raw.on)?,
         per: raw.per.as_ref().map(|key| label(at, key)).transpose()?,
+        service: raw.service,
         config,
         from_node,
         limits: limits(at, &raw.limits)?,

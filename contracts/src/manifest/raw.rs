@@ -39,6 +39,8 @@ pub(super) struct RawManifest {
     /// Routes HTTP requests to a component.
     #[serde(default)]
     pub(super) http: Vec<RawRoute>,
+    /// Gives each site one address, which follows a working gateway, and a certificate for it.
+    pub(super) gateway: Option<Spanned<RawGateway>>,
     /// Delivers messages to a component.
     #[serde(default)]
     pub(super) subscribe: Vec<RawSubscription>,
@@ -61,6 +63,27 @@ pub(super) struct RawSiteValue {
     /// Whether every site must set it, instead of having a default.
     #[serde(default)]
     pub(super) required: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawGateway {
+    /// The labels of the gateways that take part. Default: all gateways.
+    #[serde(default)]
+    #[schemars(schema_with = "schema::selector")]
+    pub(super) on: RawSelector,
+    /// The floating IPv4 address, such as "192.168.1.10" or `{ from_site = "NAME" }`.
+    #[schemars(default, schema_with = "schema::text_or_site_value")]
+    pub(super) address: Option<Spanned<toml::Value>>,
+    /// The host name that devices use, such as "{site}.shops.internal".
+    #[schemars(default, schema_with = "schema::text_or_site_value")]
+    pub(super) name: Option<Spanned<toml::Value>>,
+    /// Serves HTTPS, with a certificate from the mesh's root.
+    #[serde(default)]
+    pub(super) https: bool,
+    /// The port. Default: 443 for HTTPS, and otherwise 80.
+    #[schemars(range(min = 1))]
+    pub(super) port: Option<Spanned<u16>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -93,6 +116,9 @@ pub(super) struct RawComponent {
     pub(super) on: RawSelector,
     /// A label, usually "cell": each of its values gets an independent instance.
     pub(super) per: Option<Text>,
+    /// Keeps its `wasi:cli/run` running, and restarts it when it ends.
+    #[serde(default)]
+    pub(super) service: bool,
     /// Configuration values: text, `{ from_site = "NAME" }`, `{ from_node = "NAME" }` or `{ from_label = "NAME" }`.
     #[serde(default)]
     #[schemars(schema_with = "schema::config")]

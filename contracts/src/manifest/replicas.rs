@@ -29,6 +29,11 @@ pub(super) fn replicas(
             let message = "`scaling` requires a range of replicas: replicas = \"1..8\"";
             Err(at.error(scaling.span(), message))
         }
+        _ if raw.service => {
+            let message =
+                "a service has no calls that its replicas could follow: write a number, or \"all\"";
+            Err(at.error(raw.replicas.as_ref().map_or(0..0, Spanned::span), message))
+        }
         scaling => {
             let mut range = ReplicaRange::new(min, max);
             if let Some(scaling) = scaling {

@@ -34,6 +34,8 @@ impl Manifest {
             let uses = self.site.uses.iter().filter(|one| one.value == *name);
             match uses.map(|one| kind_of(&self, &one.place)).find(|kind| *kind != ValueKind::Text) {
                 Some(ValueKind::Zone) => Schedule::DEFAULT_ZONE.to_owned(),
+                Some(ValueKind::Address) => SiteInputs::NO_ADDRESS.to_owned(),
+                Some(ValueKind::HostName) => "unset.invalid".to_owned(),
                 Some(_) => SiteInputs::NO_HOST.to_owned(),
                 None if name.as_str() == SiteValues::ZONE => Schedule::DEFAULT_ZONE.to_owned(),
                 None => name.to_string(),
@@ -46,11 +48,13 @@ impl Manifest {
         self
     }
 
-    /// The manifest for one site that is called `site_name`, with defaults and stand-ins in place of its values.
+    /// The manifest for one site that is called `site_name`, with defaults and stand-ins in place of its values. It has
+    /// no `[gateway]`, since the address belongs to a real site's network.
     #[must_use]
     pub fn for_one_site(self, site_name: &str) -> Self {
         let mut manifest = self.with_stand_ins();
         let site = std::mem::take(&mut manifest.site);
+        manifest.gateway = None;
         for ValueUse { place, value } in &site.uses {
             let value = site.default_of(value).unwrap_or(site_name).to_owned();
             match place {
@@ -66,6 +70,7 @@ impl Manifest {
                 }
                 ValuePlace::LinkHost { .. } => place.fill_link(&mut manifest.links, value),
                 ValuePlace::TimerZone(_) => place.fill_timer(&mut manifest.timers, value),
+                ValuePlace::GatewayAddress | ValuePlace::GatewayName => {}
             }
         }
         manifest
@@ -209,6 +214,10 @@ fn references(
         if let Some(zone) = &declared.zone {
             all.push((ValuePlace::TimerZone(timer.name.clone()), zone.clone()));
         }
+    }
+    if let Some(gateway) = raw.gateway.as_ref().map(Spanned::get_ref) {
+        all.extend(gateway.address.clone().map(|value| (ValuePlace::GatewayAddress, value)));
+        all.extend(gateway.name.clone().map(|value| (ValuePlace::GatewayName, value)));
     }
 
     all.retain(|(_, value)| is_reference(value));

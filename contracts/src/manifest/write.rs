@@ -74,6 +74,9 @@ impl Manifest {
             if !component.uses.is_empty() {
                 writeln!(out, "uses = {}", list(&component.uses))?;
             }
+            if component.service {
+                writeln!(out, "service = true")?;
+            }
             replicas::write(out, component)?;
             selector(out, "on", &component.on)?;
             per(out, component.per.as_deref())?;
@@ -153,6 +156,7 @@ impl Manifest {
             }
             selector(out, "on", &route.on)?;
         }
+        self.gateway.iter().try_for_each(|spec| super::gateway::write(out, spec, &self.site))?;
         for subscription in &self.subscriptions {
             writeln!(
                 out,
@@ -352,6 +356,7 @@ mod tests {
                     adapters,
                     files,
                     replicas,
+                    service: range.is_none() && reuse.is_some(),
                     range,
                     spread,
                     on,
@@ -513,6 +518,7 @@ mod tests {
                     retries: Retries { max_backoff_millis: Some(millis / 2), ..Retries::default() },
                 }],
                 private: true,
+                gateway: None,
                 bridges: [BridgeDirection::Out, BridgeDirection::In]
                     .map(|direction| BridgeSpec {
                         provider: name("broker"),

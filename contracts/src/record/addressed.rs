@@ -1,8 +1,8 @@
-//! The operators' records that are addressed to one site: its values and its secrets.
+//! The records that are addressed to one site: its values, its secrets and its HTTPS certificate.
 //!
 //! The key alone names the site, so the same nodes hold a record, its deletion and its history.
 
-use super::{ConfigKey, RecordKey, SiteRecord as _, SiteValues};
+use super::{ConfigKey, RecordKey, SiteCertificate, SiteRecord as _, SiteValues};
 use crate::id::{CellName, ConfigName, IdError};
 
 /// The start of the name of a site's secret. The site's id, a slash and the name that the component reads follow.
@@ -13,7 +13,7 @@ impl RecordKey {
     pub fn addressee(&self) -> Option<CellName> {
         match self {
             Self::Secret(about) => about.site(),
-            key => SiteValues::site_of(key),
+            key => SiteValues::site_of(key).or_else(|| SiteCertificate::site_of(key)),
         }
     }
 }

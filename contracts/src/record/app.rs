@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AdapterSpec, Backend, BridgeSpec, FromNode, HttpRoute, LinkOptions, Migrations, ReplicaRange,
-    Retries, SiteInputs, TimerSpec, Update,
+    AdapterSpec, Backend, BridgeSpec, FromNode, GatewaySpec, HttpRoute, LinkOptions, Migrations,
+    ReplicaRange, Retries, SiteInputs, TimerSpec, Update,
 };
 use crate::id::{
     AppName, ContractId, Digest, LabelSelector, LinkName, LocalName, NodeId, PublisherKey, Subject,
@@ -41,6 +41,9 @@ pub struct App {
     /// The values that it takes from each site. Needs Wattle 0.4.
     #[serde(default, skip_serializing_if = "SiteInputs::is_empty", with = "super::in_text")]
     pub site: SiteInputs,
+    /// The address and the name under which each site serves it. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub gateway: Option<Box<GatewaySpec>>,
     /// The rollout from the previous version, unless the change applies at once. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub update: Option<Box<Update>>,
@@ -86,6 +89,9 @@ pub struct ComponentSpec {
     /// The label for each of whose values there is an independent set of replicas. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub per: Option<String>,
+    /// Whether each replica keeps `wasi:cli/run` running. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::in_text")]
+    pub service: bool,
 }
 
 /// An interface that a component imports.
@@ -367,6 +373,7 @@ impl App {
             private: false,
             timers: Vec::new(),
             site: SiteInputs::default(),
+            gateway: None,
             update: None,
         }
     }

@@ -54,6 +54,7 @@ mod tests {
             from_node: FromNode::default(),
             range: None,
             spread: None,
+            service: false,
             per: None,
         };
         let mut app = App::new("shop".parse().unwrap());

@@ -17,9 +17,9 @@ use serde_json::Value;
 use self::link::OpenLink;
 use self::provider::OpenProvider;
 use super::{
-    App, BoundsError, BridgeSpec, ComponentSpec, HttpRoute, LinkSpec, Open, ProviderKind,
-    ProviderSpec, Record, RecordBody, RecordKey, SiteInputs, StoreDeletion, SubscriptionSpec,
-    TimerSpec, Update,
+    App, BoundsError, BridgeSpec, ComponentSpec, GatewaySpec, HttpRoute, LinkSpec, Open,
+    ProviderKind, ProviderSpec, Record, RecordBody, RecordKey, SiteInputs, StoreDeletion,
+    SubscriptionSpec, TimerSpec, Update,
 };
 use crate::id::{AppName, ContractId, IdError, LocalName};
 use crate::provider::KeyValueOperation;
@@ -49,6 +49,8 @@ struct OpenApp {
     timers: Vec<TimerSpec>,
     #[serde(default, skip_serializing_if = "SiteInputs::is_empty")]
     site: SiteInputs,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gateway: Option<Box<GatewaySpec>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     update: Option<Update<OpenApp>>,
 }
@@ -223,11 +225,20 @@ impl App {
             || self.providers.values().any(|spec| spec.followers.is_some())
             || self.subscriptions.iter().any(|spec| !spec.retries.is_empty())
             || self.uses_messaging_0_2()
+            || self.hashes_passwords()
             || self.http.iter().any(|route| !route.origins.is_empty())
             || self.private
+            || self.gateway.is_some()
+            || self.components.values().any(|spec| spec.service)
             || self.binds_subjects()
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
             || self.update.as_ref().is_some_and(|update| update.policy.needs_release_0_4())
+    }
+
+    /// Whether a component imports `wattle:passwords`.
+    fn hashes_passwords(&self) -> bool {
+        let mut imports = self.components.values().flat_map(|spec| &spec.imports);
+        imports.any(|import| import.contract.unversioned() == *"wattle:passwords/hashing")
     }
 
     /// Whether the app uses anything that a node of version 0.2 would misread or ignore.
@@ -308,6 +319,7 @@ impl From<App> for OpenApp {
             private,
             timers,
             site,
+            gateway,
             update,
         } = app;
         let providers = providers.into_iter().map(|(name, spec)| (name, spec.into())).collect();
@@ -325,6 +337,7 @@ impl From<App> for OpenApp {
             private,
             timers,
             site,
+            gateway,
             update,
         }
     }
@@ -356,6 +369,7 @@ impl TryFrom<OpenApp> for App {
             private,
             timers,
             site,
+            gateway,
             update,
         } = app;
         let links = links.into_iter().map(LinkSpec::try_from).collect::<Result<_, _>>()?;
@@ -379,6 +393,7 @@ impl TryFrom<OpenApp> for App {
             private,
             timers,
             site,
+            gateway,
             update,
         })
     }
@@ -519,6 +534,7 @@ mod tests {
             from_node: Default::default(),
             range: None,
             spread: None,
+            service: false,
             per: None,
         };
         let signed = PublisherKey::from_bytes([2; 32]);
@@ -561,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn retries_and_retention_need_release_0_4_and_leave_other_apps_as_they_were() {
+    fn retries_retention_and_passwords_need_release_0_4_and_leave_other_apps_as_they_were() {
         let mut plain = shop(&embedded());
         let subscription = r#"{"component":"till","subjects":[">"],"group":"shop"}"#;
         plain.subscriptions.push(serde_json::from_str(subscription).unwrap());
@@ -572,7 +588,11 @@ mod tests {
         retrying.subscriptions[0].retries.backoff_millis = Some(5);
         let mut retaining = plain.clone();
         retaining.providers.values_mut().last().unwrap().retain_millis = Some(0);
-        for app in [retrying, retaining] {
+        let mut hashing = plain.clone();
+        let contract = "wattle:passwords/hashing@0.1.0".parse().unwrap();
+        let import = crate::record::ImportSpec { contract, functions: vec!["hash".into()] };
+        hashing.components.values_mut().last().unwrap().imports.push(import);
+        for app in [retrying, retaining, hashing] {
             assert!(app.needs_release_0_4());
             let body = RecordBody::of_app(app.clone());
             assert!(matches!(body, RecordBody::Open(_)));

@@ -108,6 +108,7 @@ mod tests {
             from_node: FromNode::default(),
             range: None,
             spread: None,
+            service: false,
             per: None,
         };
         let app = |component: ComponentSpec| {

@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Backend, LinkSpec, ProviderKind, SiteValues, TimerSpec, check_socket_pattern};
-use crate::id::{ConfigName, ContractId, LinkName, LocalName};
+use super::{
+    Backend, GatewaySpec, LinkSpec, ProviderKind, SiteValues, TimerSpec, check_socket_pattern,
+};
+use crate::id::{CellName, ConfigName, ContractId, LinkName, LocalName};
 use crate::schedule::Schedule;
 
 /// The values that an app takes from each site. Needs Wattle 0.4.
@@ -64,6 +66,10 @@ pub enum ValuePlace {
     },
     /// The time zone of a timer.
     TimerZone(LocalName),
+    /// The floating address of the gateways.
+    GatewayAddress,
+    /// Their host name.
+    GatewayName,
 }
 
 /// The kind of text that a place accepts.
@@ -77,6 +83,10 @@ pub enum ValueKind {
     SocketHost,
     /// The name of a time zone.
     Zone,
+    /// A floating IPv4 address.
+    Address,
+    /// A host name.
+    HostName,
 }
 
 /// A site's value that does not fit its place. No message repeats the value.
@@ -94,6 +104,12 @@ pub enum InvalidValue {
     /// It is not a time zone.
     #[error("unknown time zone: expected a name such as `Europe/Berlin` or `UTC`")]
     Zone,
+    /// It is not an address that can float.
+    #[error("expected the IPv4 address of one host, such as `192.168.1.10`")]
+    Address,
+    /// It is not a host name.
+    #[error("expected a host name without a port, such as `north.shops.internal`")]
+    HostName,
 }
 
 impl SiteInputs {
@@ -105,6 +121,9 @@ impl SiteInputs {
 
     /// The host that stands for a missing one. It never resolves (RFC 6761), whereas a link without hosts grants all.
     pub const NO_HOST: &str = "unset.invalid:1";
+
+    /// The address that stands for a missing one. No network has it (RFC 5737).
+    pub const NO_ADDRESS: &str = "192.0.2.1";
 
     /// Whether the app neither declares nor uses a value.
     pub fn is_empty(&self) -> bool {
@@ -172,7 +191,9 @@ impl ValuePlace {
             Self::LinkHost { .. } => {
                 links.iter().find(|link| Self::hosts_of(link) == *self).map(|link| &link.to)
             }
-            Self::Config { .. } | Self::TimerZone(_) => None,
+            Self::Config { .. } | Self::TimerZone(_) | Self::GatewayAddress | Self::GatewayName => {
+                None
+            }
         }
     }
 
@@ -181,6 +202,8 @@ impl ValuePlace {
         match self {
             Self::Config { .. } | Self::Setting { .. } => ValueKind::Text,
             Self::TimerZone(_) => ValueKind::Zone,
+            Self::GatewayAddress => ValueKind::Address,
+            Self::GatewayName => ValueKind::HostName,
             _ if provider.is_some_and(ProviderKind::is_sockets) => ValueKind::SocketHost,
             Self::ProviderHost(_) | Self::LinkHost { .. } => ValueKind::HttpHost,
         }
@@ -214,6 +237,15 @@ impl ValuePlace {
             timer.zone = Some(value);
         }
     }
+
+    /// Puts `value` into `gateway`, if this is one of its places.
+    pub fn fill_gateway(&self, gateway: Option<&mut GatewaySpec>, value: String) {
+        match (self, gateway) {
+            (Self::GatewayAddress, Some(gateway)) => gateway.address = Some(value),
+            (Self::GatewayName, Some(gateway)) => gateway.name = Some(value),
+            _ => {}
+        }
+    }
 }
 
 impl ValueKind {
@@ -230,6 +262,8 @@ impl ValueKind {
             Self::SocketHost => Err(InvalidValue::SocketHost),
             Self::HttpHost if is_one_host(value) || is_one_host(&format!("{value}:80")) => Ok(()),
             Self::HttpHost => Err(InvalidValue::HttpHost),
+            Self::Address => GatewaySpec::parse_address(value).map(drop),
+            Self::HostName => GatewaySpec::parse_name(value, &CellName::default()).map(drop),
             Self::Zone => {
                 Schedule::cron("0 0 * * *", value).map(drop).map_err(|_| InvalidValue::Zone)
             }

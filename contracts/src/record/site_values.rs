@@ -127,6 +127,14 @@ impl SiteValues {
         earlier.find(|(at, _)| *at == since).map(|(_, value)| value.as_deref())
     }
 
+    /// The values as they were before the last change of each.
+    pub fn before_last_changes(&self) -> BTreeMap<ConfigName, String> {
+        let earlier = |(name, one): (&ConfigName, &History)| {
+            Some((name.clone(), one.earlier.last()?.1.clone()?))
+        };
+        self.history.iter().filter_map(earlier).collect()
+    }
+
     /// Drops the oldest history until the rest is within its limits.
     fn trim(&mut self) {
         let removed = self.history.iter().filter(|(name, _)| !self.values.contains_key(*name));

@@ -103,6 +103,7 @@ fn app() -> App {
         from_node: Default::default(),
         range: None,
         spread: None,
+        service: false,
         per: None,
     };
     let provider = |kind| ProviderSpec { node: Some(node()), ..ProviderSpec::new(kind) };
@@ -145,6 +146,7 @@ fn app() -> App {
         }],
         bridges: Vec::new(),
         private: false,
+        gateway: None,
         timers: Vec::new(),
         site: Default::default(),
         update: None,

@@ -283,6 +283,7 @@ pub(crate) mod tests {
             from_node: Default::default(),
             range: None,
             spread: None,
+            service: false,
             per: None,
         }
     }

@@ -26,6 +26,7 @@ pub mod drain;
 pub mod error_texts;
 pub mod fault_tolerance;
 pub mod following;
+pub mod gateways;
 pub mod gossip;
 pub mod grants;
 pub mod health;

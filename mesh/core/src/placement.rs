@@ -213,6 +213,7 @@ mod tests {
             from_node: Default::default(),
             range: None,
             spread: None,
+            service: false,
             per: None,
         }
     }

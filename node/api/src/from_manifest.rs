@@ -47,6 +47,7 @@ pub fn app(
             from_node: declared.from_node.clone(),
             range: declared.range.clone(),
             spread: declared.spread.clone(),
+            service: declared.service,
             per: declared.per.clone(),
         };
         Some((name.clone(), spec))
@@ -80,6 +81,7 @@ pub fn app(
         subscriptions: manifest.subscriptions.clone(),
         bridges: manifest.bridges.clone(),
         private: manifest.private,
+        gateway: manifest.gateway.clone(),
         timers: manifest.timers.clone(),
         site: manifest.site.clone(),
         update: None,

@@ -118,6 +118,7 @@ pub(super) fn app(version: u64) -> App {
         from_node: Default::default(),
         range: None,
         spread: None,
+        service: false,
         per: Some(CellName::LABEL.into()),
     };
     let mut app = App::new(app_name());

@@ -111,6 +111,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
             // least one replica.
             range: component.range.map(|range| ReplicaRange { min: range.fixed(), ..range }),
             spread: component.spread,
+            service: component.service,
         };
         components.insert(name, spec);
     }
@@ -161,6 +162,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         subscriptions: manifest.subscriptions,
         bridges: manifest.bridges,
         private: manifest.private,
+        gateway: manifest.gateway,
         timers: manifest.timers,
         site: manifest.site,
         update: None,

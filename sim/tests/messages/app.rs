@@ -216,6 +216,7 @@ pub(crate) fn without_subscriptions() -> App {
             from_node: component.from_node,
             range: None,
             spread: None,
+            service: false,
             per: None,
         };
         app.components.insert(name, spec);

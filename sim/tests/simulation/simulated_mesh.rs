@@ -166,6 +166,7 @@ fn shop() -> App {
         from_node: Default::default(),
         range: Some(range),
         spread: None,
+        service: false,
     };
     let mut app = App::new("shop".parse().unwrap());
     app.components.insert("web".parse().unwrap(), web);

@@ -21,6 +21,7 @@ pub(crate) fn component() -> ComponentSpec {
         from_node: Default::default(),
         range: None,
         spread: None,
+        service: false,
         per: None,
     }
 }

@@ -25,6 +25,9 @@ const HISTORY_HOLD: Duration = Duration::from_secs(300);
 /// The same for a wrong clock. Clocks differ for a moment after a suspend, and while they are set one after the other.
 const CLOCK_HOLD: Duration = Duration::from_secs(30);
 
+/// The same for a gateway, whose address and certificate follow a deployment or a start within seconds.
+const GATEWAY_HOLD: Duration = Duration::from_secs(15);
+
 /// The time for which a condition must be gone before that is announced. It doubles whenever the condition returns soon.
 const MIN_END_HOLD: Duration = Duration::from_secs(15);
 const MAX_END_HOLD: Duration = Duration::from_secs(3600);
@@ -40,10 +43,21 @@ pub enum Condition {
     WrongClock,
     /// A history or a copy on it gets no changes, or has failed its trial restore.
     StaleHistory,
+    /// It can't serve at its site's address.
+    SiteAddress,
+    /// Its site's HTTPS certificate is missing or expires soon, or it can't issue those of other sites.
+    HttpsCertificate,
 }
 
 impl Condition {
-    const ALL: [Self; 4] = [Self::DiskLow, Self::DiskFull, Self::WrongClock, Self::StaleHistory];
+    const ALL: [Self; 6] = [
+        Self::DiskLow,
+        Self::DiskFull,
+        Self::WrongClock,
+        Self::StaleHistory,
+        Self::SiteAddress,
+        Self::HttpsCertificate,
+    ];
 
     /// Its name in the label and in the API.
     pub fn name(self) -> &'static str {
@@ -52,6 +66,8 @@ impl Condition {
             Self::DiskFull => "disk-full",
             Self::WrongClock => "wrong-clock",
             Self::StaleHistory => "stale-history",
+            Self::SiteAddress => "site-address",
+            Self::HttpsCertificate => "https-certificate",
         }
     }
 }
@@ -105,6 +121,10 @@ pub struct Sample {
     pub has_wrong_clock: bool,
     /// Whether one of its histories or copies has a problem.
     pub has_stale_history: bool,
+    /// Whether it can't serve at its site's address.
+    pub has_address_problem: bool,
+    /// Whether an HTTPS certificate needs an operator.
+    pub has_certificate_problem: bool,
 }
 
 /// The last announcement of one node.
@@ -138,6 +158,7 @@ impl ConditionAnnouncer {
                 _ if is_announced => timing.end_hold,
                 Condition::StaleHistory => HISTORY_HOLD,
                 Condition::WrongClock => CLOCK_HOLD,
+                Condition::SiteAddress | Condition::HttpsCertificate => GATEWAY_HOLD,
                 _ => Duration::ZERO,
             };
             if now.since(*timing.differs_since.get_or_insert(now)) < hold {
@@ -169,5 +190,7 @@ fn holds(condition: Condition, is_announced: bool, sample: Sample) -> bool {
         Condition::DiskFull => is_below(1),
         Condition::WrongClock => sample.has_wrong_clock,
         Condition::StaleHistory => sample.has_stale_history,
+        Condition::SiteAddress => sample.has_address_problem,
+        Condition::HttpsCertificate => sample.has_certificate_problem,
     }
 }

@@ -79,6 +79,10 @@ problem_kinds! {
     WrongClock = "wrong-clock",
     /// A history or a read-only copy gets no changes, or has failed its trial restore.
     StaleHistory = "stale-history",
+    /// A gateway can't serve at its site's address.
+    SiteAddress = "site-address",
+    /// A site's HTTPS certificate is missing or expires soon.
+    HttpsCertificate = "https-certificate",
     /// A node's certificate has expired, or should have been renewed.
     Certificate = "certificate",
     /// A node's right to renew certificates ends soon, or has ended.
@@ -162,6 +166,9 @@ impl ProblemKind {
                     .into()
             }
             Self::StaleHistory => "read the reason: wattle store history APP/STORE".into(),
+            Self::SiteAddress | Self::HttpsCertificate => {
+                format!("read the reason: wattle site gateways{flag}")
+            }
             Self::Certificate => format!(
                 "renew it (see: wattle help expired-certificate): with the mesh's key, run wattle mesh renew {node}"
             ),

@@ -227,6 +227,18 @@ impl<'f> Surveyor<'f> {
         if node.conditions.contains(Condition::StaleHistory) {
             self.add_of_node(StaleHistory, Warning, id, "has a stale history or copy of a store");
         }
+        if node.conditions.contains(Condition::SiteAddress) {
+            self.add_of_node(
+                ProblemKind::SiteAddress,
+                Warning,
+                id,
+                "can't serve at its site's address",
+            );
+        }
+        if node.conditions.contains(Condition::HttpsCertificate) {
+            let predicate = "has a problem with an HTTPS certificate";
+            self.add_of_node(ProblemKind::HttpsCertificate, Warning, id, predicate);
+        }
     }
 
     /// Adds the problem that explains the absence of the node `id`, unless it is not absent.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::record::{
-    MembershipRecord, Operator, Record, RecordBody, RecordKey, Revoked, Right, Version,
+    MembershipRecord, Operator, Record, RecordBody, RecordKey, Revoked, Right, SiteCertificate,
+    SiteRecord as _, Version,
 };
 use wattle_contracts::trust::{Invited, NodeCertificate, UnixMillis};
 
@@ -70,6 +71,7 @@ impl Rights {
             open.also.iter().try_for_each(|app| self.check_declares(record, Some(app)))?;
         }
         match (&record.key, &record.body) {
+            (key, _) if SiteCertificate::site_of(key).is_some() && self.may_issue(writer) => Ok(()),
             (RecordKey::Other(key), _) => match &key.right {
                 Right::Authority => Err(Unauthorized::OnlyAuthority),
                 Right::Admin => self.check_admin(writer),

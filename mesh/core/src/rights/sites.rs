@@ -33,6 +33,12 @@ impl Rights {
         })
     }
 
+    /// Whether `node` may record the HTTPS certificates of sites. Devices accept only those that the root has signed, so
+    /// this only keeps others from replacing them.
+    pub fn may_issue(&self, node: NodeId) -> bool {
+        self.is_recorded(node) && (!self.is_hardened() || self.is_central(node))
+    }
+
     /// Whether `node` may act in the name of `site`.
     pub fn speaks_for(&self, node: NodeId, site: &CellName) -> bool {
         self.is_at(node, site) || self.is_central(node)

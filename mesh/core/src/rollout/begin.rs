@@ -144,7 +144,8 @@ fn without_homes(app: &App) -> App {
 
 /// The parts of `app` that lead to or from a component.
 fn wiring(app: &App, name: &LocalName) -> App {
-    let mut app = App { components: BTreeMap::new(), bridges: Vec::new(), ..app.alone() };
+    let mut app =
+        App { components: BTreeMap::new(), bridges: Vec::new(), gateway: None, ..app.alone() };
     app.links.retain(|link| link.from == *name);
     app.http.retain(|route| route.component == *name);
     app.subscriptions.retain(|subscription| subscription.component == *name);

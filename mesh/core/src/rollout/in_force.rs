@@ -255,6 +255,7 @@ impl InForce {
             }),
             bridges: if leads { new.bridges.clone() } else { old.bridges.clone() },
             private: new.private,
+            gateway: if has_new_routes { new.gateway.clone() } else { old.gateway.clone() },
             timers,
             site: SiteInputs {
                 unserved: &new.site.unserved | &old.site.unserved,

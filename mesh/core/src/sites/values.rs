@@ -162,16 +162,21 @@ fn put(app: &mut App, place: &ValuePlace, value: String) {
         }
         ValuePlace::LinkHost { .. } => place.fill_link(&mut app.links, value),
         ValuePlace::TimerZone(_) => place.fill_timer(&mut app.timers, value),
+        ValuePlace::GatewayAddress | ValuePlace::GatewayName => {
+            place.fill_gateway(app.gateway.as_deref_mut(), value);
+        }
     }
 }
 
-/// Keeps the part with an empty `place` from falling back to a default: all hosts, a local server, or UTC.
+/// Keeps the part with an empty `place` from falling back to a default: all hosts, a local server, UTC, or
+/// a gateway on all addresses.
 fn close(app: &mut App, place: &ValuePlace) {
     match place {
         ValuePlace::Config { .. } | ValuePlace::ProviderHost(_) => {}
         ValuePlace::Setting { provider, .. } => _ = app.site.unserved.insert(provider.clone()),
         ValuePlace::LinkHost { .. } => place.fill_link(&mut app.links, SiteInputs::NO_HOST.into()),
         ValuePlace::TimerZone(name) => app.timers.retain(|timer| timer.name != *name),
+        ValuePlace::GatewayAddress | ValuePlace::GatewayName => app.gateway = None,
     }
 }
 
@@ -181,6 +186,7 @@ fn readers<'a>(app: &'a App, place: &'a ValuePlace) -> Vec<&'a LocalName> {
         ValuePlace::Config { component, .. } | ValuePlace::LinkHost { from: component, .. } => {
             vec![component]
         }
+        ValuePlace::GatewayAddress | ValuePlace::GatewayName => Vec::new(),
         ValuePlace::TimerZone(name) => {
             let timers = app.timers.iter().filter(|timer| timer.name == *name);
             timers.map(|timer| &timer.component).collect()
@@ -196,6 +202,9 @@ fn readers<'a>(app: &'a App, place: &'a ValuePlace) -> Vec<&'a LocalName> {
 
 /// Whether a node with `labels` may run a part that depends on `place`.
 fn is_read_on(app: &App, place: &ValuePlace, labels: &Labels) -> bool {
+    if matches!(place, ValuePlace::GatewayAddress | ValuePlace::GatewayName) {
+        return app.gateway.as_ref().is_some_and(|gateway| gateway.on.matches(labels));
+    }
     let has_site = |per: &Option<String>| per.as_ref().is_none_or(|per| labels.contains_key(per));
     let readers = readers(app, place);
     let mut components = readers.iter().filter_map(|name| app.components.get(*name));

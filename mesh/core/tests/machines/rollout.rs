@@ -45,6 +45,7 @@ fn spec(version: u64, replicas: usize) -> ComponentSpec {
         from_node: Default::default(),
         range: None,
         spread: None,
+        service: false,
         per: None,
     }
 }

@@ -44,6 +44,7 @@ fn app(min: u32, max: u32) -> App {
         from_node: FromNode::default(),
         range: Some(range),
         spread: None,
+        service: false,
         per: None,
     };
     let mut app = App::new("shop".parse().unwrap());

@@ -83,6 +83,7 @@ fn component(role: &str, per: Option<&str>) -> ComponentSpec {
         from_node: Default::default(),
         range: None,
         spread: None,
+        service: false,
         per: per.map(Into::into),
     }
 }

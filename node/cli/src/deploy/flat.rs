@@ -59,6 +59,9 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
         let paths = if pattern.is_empty() { path } else { format!("{pattern} (pattern)") };
         add(&mut parts, format!("route {host}{paths}"), settings);
     }
+    if let Some(Value::Table(gateway)) = table.remove("gateway") {
+        parts.insert("gateway".into(), settings(gateway));
+    }
     if manifest.private {
         parts.insert("private subjects and routes".into(), Default::default());
     }

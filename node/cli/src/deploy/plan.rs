@@ -124,6 +124,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
             replicas: spec.replicas,
             range: spec.range.clone(),
             spread: spec.spread.clone(),
+            service: spec.service,
             on: spec.on.clone(),
             config: spec.config.clone(),
             from_node: spec.from_node.clone(),
@@ -166,6 +167,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
         subscriptions: app.subscriptions.clone(),
         bridges: app.bridges.clone(),
         private: app.private,
+        gateway: app.gateway.clone(),
         timers: app.timers.clone(),
         site: app.site.clone(),
         update: UpdatePolicy::default(),
@@ -252,6 +254,7 @@ mod tests {
                     from_node: component.from_node,
                     range: component.range,
                     spread: component.spread,
+                    service: component.service,
                     per: component.per,
                 };
                 (name, spec)

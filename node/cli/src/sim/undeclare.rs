@@ -176,6 +176,7 @@ mod tests {
             from_node: Default::default(),
             range: None,
             spread: None,
+            service: false,
             per: None,
         };
         app.components.insert("web".parse().unwrap(), spec);
