@@ -1,12 +1,13 @@
 """The behaviour that the fakes share with a node."""
 
+import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
 
-from wattle_sdk import Error, blobs, config, kv, messages, secrets, sql
+from wattle_sdk import Error, blobs, config, dbapi, kv, messages, passwords, secrets, sql, websockets
 
 
 @contextmanager
@@ -30,6 +31,20 @@ def receive(message: messages.Message) -> None:
         kv.Bucket("events").set(f"{text} from {messages.origin()}", True)
     else:
         kv.Bucket("events").set(message.json(), True)
+
+
+class Chat(websockets.Handler):
+    def open(
+        self, connection: websockets.Connection, request: websockets.Request
+    ) -> websockets.Accept | websockets.Refuse:
+        if request.query == "banned":
+            return websockets.Refuse(403, "banned")
+        connection.join(request.path)
+        connection.send("welcome")
+        return websockets.Accept(request.path)
+
+    def message(self, connection: websockets.Connection, state: str, message: str | bytes) -> None:
+        websockets.broadcast(state, message)
 
 
 def outcomes() -> list[str]:
@@ -105,6 +120,128 @@ def transactions() -> None:
     assert db.query(int, "SELECT id FROM ids") == [1]
 
 
+def transaction_statements() -> None:
+    db, insert = sql.Database(), "INSERT INTO steps VALUES ($1)"
+
+    def run(*statements: str | int) -> None:
+        for statement in statements:
+            db.execute(insert, statement) if isinstance(statement, int) else db.execute(statement)
+
+    run("CREATE TABLE steps (id INTEGER PRIMARY KEY)", "ROLLBACK")
+    for statement in "COMMIT", "RELEASE a", "ROLLBACK TO a", "COMMIT PREPARED 'a'":
+        with fails("refused"):
+            run(statement)
+    with fails("syntax"):
+        run("BEGIN; SELECT 1")
+
+    run("/* first */ begin immediate;", 1)
+    with fails("refused"):
+        run("BEGIN")
+    with fails("refused"), db.transaction():
+        pass
+    with fails("constraint"):
+        run(1)
+    run(2, 'SAVEPOINT "A"', -1, "ROLLBACK TO SAVEPOINT a", "COMMIT AND CHAIN", -2, "ABORT")
+    run("SAVEPOINT a", 3, "SAVEPOINT b", -3, "ROLLBACK TO b", "RELEASE a", "ROLLBACK")
+
+    run("START TRANSACTION", -4)
+    with fails("constraint"):
+        run("INSERT OR ROLLBACK INTO steps VALUES (1)")
+    for step in -5, "COMMIT":
+        with fails("rolled-back"):
+            run(step)
+
+    dropped = sql.Database()
+    dropped.execute("BEGIN")
+    dropped.execute(insert, -6)
+    del dropped
+
+    with db.transaction() as transaction:
+        for number, ending in (4, "COMMIT"), (-7, "ROLLBACK"):
+            transaction.execute("BEGIN")
+            transaction.execute(insert, number)
+            transaction.execute(ending)
+    with fails("refused"), db.transaction() as transaction:
+        transaction.execute(insert, -8)
+        transaction.execute("COMMIT")
+    assert db.query(int, "SELECT id FROM steps ORDER BY id") == [1, 2, 3, 4]
+
+
+def outbox_in_transaction_statements() -> None:
+    db = sql.Database()
+
+    def store(key: str) -> None:
+        messages.schedule(key, 3600, "checks.note", "")
+        if key != "kept":
+            messages.publish_durable("checks.note", '"abandoned"')
+
+    db.execute("BEGIN")
+    store("rolled-back")
+    db.execute("ROLLBACK")
+    db.execute("SAVEPOINT outer")
+    store("kept")
+    db.execute("SAVEPOINT inner")
+    store("undone")
+    assert messages.cancel("kept")
+    db.execute("ROLLBACK TO inner")
+    db.execute("RELEASE outer")
+    assert [messages.cancel(key) for key in ("rolled-back", "undone", "kept")] == [False, False, True]
+
+
+def database_api() -> None:
+    connection = dbapi.connect()
+    with connection, connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE parts (id INTEGER PRIMARY KEY, name TEXT UNIQUE, made TEXT)")
+        cursor.executemany("INSERT INTO parts (name) VALUES (?)", [("bolt",), ("nut?",)])
+        assert (cursor.rowcount, cursor.description) == (2, None)
+        cursor.execute("INSERT INTO parts (made, name) VALUES (:at, ':at')", {"at": datetime(2026, 3, 1, 12)})
+        assert cursor.lastrowid == 3
+        try:
+            cursor.execute("INSERT INTO parts (name) VALUES ($1)", ["bolt"])
+        except dbapi.IntegrityError:
+            assert cursor.rowcount == -1
+        else:
+            raise AssertionError("expected an IntegrityError")
+    assert connection.execute("DELETE FROM parts WHERE name = 'nut?' OR id = ?", [1]).rowcount == 2
+    connection.rollback()
+
+    cursor = connection.execute("SELECT name, made FROM parts ORDER BY id")
+    assert [column[0] for column in cursor.description or ()] == ["name", "made"]
+    assert (cursor.fetchone(), cursor.fetchmany()) == (("bolt", None), [("nut?", None)])
+    assert (cursor.fetchall(), cursor.fetchone()) == ([(":at", "2026-03-01 12:00:00")], None)
+    # As at the end of a call, the transaction ends behind the connection's back. The next statement begins another.
+    connection.execute("ROLLBACK")
+    assert connection.execute("DELETE FROM parts WHERE id = 1 RETURNING name").fetchall() == [("bolt",)]
+    connection.close()
+    with fails("invalid"):
+        connection.cursor()
+
+    dbapi.connect(autocommit=True).execute("DELETE FROM parts WHERE id = 2")
+    assert sql.Database().query(int, "SELECT id FROM parts ORDER BY id") == [1, 3]
+
+
+def hashing() -> None:
+    stored = passwords.hash("sésame")
+    assert stored.startswith("$argon2id$v=19$m=19456,t=2,p=1$") and stored != passwords.hash("sésame")
+    assert passwords.verify("sésame".encode(), stored) and not passwords.verify("sesame", stored)
+    for kind, hash in ("invalid", "sésame"), ("too-costly", stored.replace("t=2", "t=4000000")):
+        with fails(kind):
+            passwords.verify("sésame", hash)
+    for pbkdf2 in hashlib.pbkdf2_hmac, passwords.pbkdf2_hmac:
+        # A test vector of RFC 6070.
+        assert pbkdf2("sha1", b"password", b"salt", 4096).hex() == "4b007901b765489abead49d926f721d065a429c1"
+    with fails("too-costly"):
+        passwords.pbkdf2_hmac("sha256", b"", b"", 2**31)
+
+
+def broadcasting() -> None:
+    assert websockets.broadcast("nobody", b"\0") == (0, 0)
+    with fails("invalid"):
+        websockets.broadcast("", "text")
+    with fails("invalid"):
+        websockets.Connection("any").close(1005)
+
+
 def objects() -> None:
     container, large = blobs.Container("photos"), bytes(range(251)) * 4000
     container.put("large", large)
@@ -158,4 +295,18 @@ def sending() -> None:
         kv.Bucket("sent").set(name, messages.send("default", "checks.site", body, deadline=3600))
 
 
-ALL = settings, key_value, rows, transactions, objects, messaging, scheduling, sending
+ALL = (
+    settings,
+    key_value,
+    rows,
+    transactions,
+    transaction_statements,
+    outbox_in_transaction_statements,
+    database_api,
+    hashing,
+    broadcasting,
+    objects,
+    messaging,
+    scheduling,
+    sending,
+)

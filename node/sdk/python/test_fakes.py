@@ -1,8 +1,10 @@
+import sys
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import checks
-from wattle_sdk import kv, messages, sql, testing
+from wattle_sdk import kv, messages, passwords, sql, testing, websockets
 
 
 class Fakes(unittest.TestCase):
@@ -65,3 +67,34 @@ class Fakes(unittest.TestCase):
         with sql.Database().transaction():
             messages.publish_durable("committed", "")
         self.assertEqual([message.subject for message in testing.published()], ["committed"])
+
+    def test_a_broadcast_reaches_the_open_connections_of_its_group(self) -> None:
+        chat = checks.Chat()
+        ada, bob, eve, other = connections = [websockets.Connection(name) for name in "abeo"]
+        for connection in connections:
+            chat.open(connection, websockets.Request("/other" if connection is other else "/room"))
+        eve.close()
+        chat.message(ada, "/room", b"tea")
+        self.assertEqual(testing.received(bob), ["welcome", b"tea"])
+        self.assertEqual([testing.received(one) for one in (bob, eve, other)], [[], ["welcome"], ["welcome"]])
+        with checks.fails("closed"):
+            eve.send("late")
+
+    def test_hashing_without_its_library_says_what_to_install(self) -> None:
+        with mock.patch.dict(sys.modules, argon2=None), self.assertRaisesRegex(Exception, "pip install argon2-cffi"):
+            passwords.hash("sesame")
+
+    def test_sqlalchemy_commits_and_rolls_back_to_savepoints(self) -> None:
+        from sqlalchemy import Column, Integer, MetaData, Table, exc
+
+        from wattle_sdk.sqlalchemy import create_engine
+
+        engine, ids = create_engine(), Table("ids", MetaData(), Column("id", Integer, primary_key=True))
+        ids.metadata.create_all(engine)
+        with engine.begin() as connection:
+            self.assertEqual(connection.execute(ids.insert()).inserted_primary_key, (1,))
+            with self.assertRaises(exc.IntegrityError), connection.begin_nested():
+                connection.execute(ids.insert(), [{"id": 2}, {"id": 1}])
+        with engine.connect() as connection:
+            connection.execute(ids.delete())
+        self.assertEqual(sql.Database().query(int, "SELECT id FROM ids"), [1])

@@ -11,7 +11,8 @@ use crate::{command, paths, skipped};
 /// Cargo workspaces. They share a target folder and the versions in their lock files, so SQLite is compiled once.
 const WORKSPACES: [&str; 2] = ["node/sdk", "examples/retail"];
 
-const PYTHON_TOOLS: [&str; 2] = ["mypy==2.5.0", "ruff==0.17.8"];
+const PYTHON_TOOLS: [&str; 4] =
+    ["argon2-cffi==25.1.0", "mypy==2.5.0", "ruff==0.17.8", "sqlalchemy==2.0.59"];
 
 pub(crate) fn run() -> Result<()> {
     in_rust().and(in_typescript()).and(in_python())

@@ -3,7 +3,8 @@
 import re
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from enum import Enum
 from importlib import import_module
 from inspect import iscoroutinefunction
@@ -18,7 +19,7 @@ _Err: Any = ()
 _is_component: bool = sys.platform == "wasi"
 
 if _is_component:
-    # Files and modules can be read only now, while the component is being built.
+    # With a custom build command, files and modules can be read only now, while the component is being built.
     _names = import_module("tomllib").loads(Path(__file__).with_name("componentize-py.toml").read_text())
     _exports = _names["export_interface_names"]
     _Err = import_module("componentize_py_types").Err
@@ -40,8 +41,11 @@ class Interface:
     def __init__(self, name: str, capability: str) -> None:
         self._name, self._capability = name, capability
 
+    def is_imported(self) -> bool:
+        return self._name in _interfaces
+
     def __getattr__(self, item: str) -> Any:
-        if self._name not in _interfaces:
+        if not self.is_imported():
             raise Error("not-found", f"the component does not import {self._name}: run `wattle add {self._capability}`")
         return getattr(_interfaces[self._name], item)
 
@@ -62,6 +66,8 @@ def _convert(case: Any) -> Error:
         return Error(kind, kind)
     kind = "-".join(re.findall("[A-Z][a-z]*", type(case).__name__.partition("_")[2])).lower()
     value = getattr(case, "value", None)
+    if kind == "closed":
+        return Error(kind, "the connection or stream is closed")
     if kind == "store-error":
         return _convert(value)
     if kind == "last-operation-failed":
@@ -70,28 +76,47 @@ def _convert(case: Any) -> Error:
 
 
 def export(interface: str, capability: str, handler: Callable[[Any], None], lift: Callable[[Any], object]) -> None:
+    """Exports an interface whose only function is `handle`."""
+    refuse_async(handler)
+
+    class Export:
+        def handle(self, event: object) -> None:
+            with reported():
+                handler(lift(event))
+
+    export_class(interface, capability, handler.__module__, Export)
+
+
+def export_class(interface: str, capability: str, module: str, implementation: type) -> None:
     """Defines the class that componentize-py looks for in the component's main module."""
-    if iscoroutinefunction(handler):
-        raise Error("invalid", "a handler can't be async: define it with `def`")
     if not _is_component:
         return
     if interface not in _exports:
         raise Error("not-found", f"the component does not export {interface}: run `wattle add {capability}`")
+    setattr(sys.modules[module], _exports[interface].title().replace("_", ""), implementation)
 
-    class Export:
-        def handle(self, event: object) -> None:
-            try:
-                handler(lift(event))
-            except Exception as error:
-                for frame, line in traceback.walk_tb(error.__traceback__):
-                    print(f"{frame.f_code.co_filename}:{line} in {frame.f_code.co_name}", file=sys.stderr)
-                reason = f"{type(error).__name__}: {error}"
-                print(reason, file=sys.stderr)
-                raise _Err(reason) from None
-            finally:
-                sys.stdout.flush()
 
-    setattr(sys.modules[handler.__module__], _exports[interface].title().replace("_", ""), Export)
+def refuse_async(*handlers: object) -> None:
+    if any(map(iscoroutinefunction, handlers)):
+        raise Error("invalid", "a handler can't be async: define it with `def`")
+
+
+@contextmanager
+def reported(lower: Callable[[str], object] = str) -> Iterator[None]:
+    """Logs an exception of a handler, and turns its summary into the error of the exported function."""
+    try:
+        yield
+    except Exception as error:
+        traceback.print_exc()
+        raise failure(lower(f"{type(error).__name__}: {error}")) from None
+    finally:
+        sys.stdout.flush()
+
+
+def failure(value: object) -> Exception:
+    """The exception with which an exported function returns an error."""
+    error: Exception = _Err(value)
+    return error
 
 
 def to_bytes(data: str | bytes) -> bytes:

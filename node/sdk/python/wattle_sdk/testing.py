@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 from ._fakes import migrations, outbox
 from ._fakes.sql import Connection
-from ._fakes.state import state
+from ._fakes.state import Client, state
 from ._host import to_bytes
 from .messages import Message, Outcome, _lift, _lift_outcome
+from .websockets import Connection as WebSocket
 
 
 def reset() -> None:
@@ -49,6 +50,13 @@ def sent() -> list[tuple[str, Message]]:
     for one in taken:
         one.is_taken = True
     return [(one.site, _lift(one.message)) for one in taken]
+
+
+def received(connection: WebSocket) -> list[str | bytes]:
+    """Takes the messages that were sent to a WebSocket since the last call."""
+    client = state.clients.setdefault(connection.id, Client())
+    taken, client.received = client.received, []
+    return taken
 
 
 def set_origin_app(app: str) -> None:

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from . import blobs, kv, messages, outbox, sql
+from . import blobs, kv, messages, outbox, passwords, sql, websockets
 from .state import state as _state
 
 INTERFACES: dict[str, object] = {
@@ -15,8 +15,11 @@ INTERFACES: dict[str, object] = {
     "wattle:messaging/delivery@0.2.0": outbox,
     "wattle:messaging/outbox@0.2.0": outbox,
     "wattle:messaging/producer@0.1.0": messages,
+    "wattle:passwords/hashing@0.1.0": passwords,
     "wattle:requests/requester@0.1.0": messages,
     "wattle:requests/responder@0.1.0": messages,
     "wattle:secrets/store@0.1.0": SimpleNamespace(get=lambda name: _state.secrets.get(name)),
     "wattle:sql/database@0.1.0": sql,
+    "wattle:websocket/connections@0.1.0": websockets,
+    "wattle:websocket/types@0.1.0": websockets,
 }

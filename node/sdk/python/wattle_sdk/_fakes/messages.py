@@ -13,7 +13,10 @@ def publish(subject: str, body: bytes) -> None:
 
 def publish_durable(subject: str, body: bytes) -> object:
     message = numbered(accept(subject, body))
-    (state.published if state.uncommitted is None else state.uncommitted).append(message)
+    if state.has_outbox and state.uncommitted:
+        next(reversed(state.uncommitted.values())).append(lambda tables: tables.durable.append(message))
+    else:
+        state.published.append(message)
     return message.id
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from .._error import Error
 from .messages import accept, numbered
-from .state import Tables, state
+from .state import Change, Tables, state
 
 _MAX_KEY = 255  # bytes
 
@@ -44,8 +44,8 @@ class MessageOutcome_Parked:
 
 def send(to: Destination, subject: str, body: bytes) -> object:
     message = numbered(accept(subject, body))
-    _tables().sent.append(_waiting(to, message, state.now_ms))
-    catch_up()
+    waiting = _waiting(to, message, state.now_ms)
+    _make(lambda tables: tables.sent.append(waiting))
     return message.id
 
 
@@ -56,14 +56,16 @@ def outcome(id: MessageId) -> object:
 def schedule(key: str, due: Time_At | Time_After, subject: str, body: bytes, to: Destination | None) -> None:
     message = accept(subject, body)
     cancel(key)
-    _tables().scheduled[key] = SimpleNamespace(due=_on_test_clock(due, state.now_ms), message=message, to=to)
-    catch_up()
+    one = SimpleNamespace(due=_on_test_clock(due, state.now_ms), message=message, to=to)
+    _make(lambda tables: tables.scheduled.update({key: one}))
 
 
 def cancel(key: str) -> bool:
     if not 1 <= len(key.encode()) <= _MAX_KEY:
         raise Error("invalid", f"a key has 1 to {_MAX_KEY} bytes")
-    return _tables().scheduled.pop(key, None) is not None
+    is_waiting = key in _tables().scheduled
+    _make(lambda tables: tables.scheduled.pop(key, None))
+    return is_waiting
 
 
 def origin() -> str | None:
@@ -83,7 +85,9 @@ def reject(reason: str) -> None:
 
 def catch_up() -> None:
     """Publishes the committed messages that are due, and expires those whose deadline has passed."""
-    if state.draft is not None:
+    state.published += state.outbox.durable
+    state.outbox.durable = []
+    if state.uncommitted:
         return
     for key, one in sorted(state.outbox.scheduled.items(), key=lambda item: item[1].due):
         if one.due > state.now_ms:
@@ -99,9 +103,25 @@ def catch_up() -> None:
 
 
 def _tables() -> Tables:
+    """A copy of the outbox, as the open transaction sees it."""
+    tables = Tables([], list(state.outbox.sent), dict(state.outbox.scheduled))
+    for change in _uncommitted() or ():
+        change(tables)
+    return tables
+
+
+def _make(change: Change) -> None:
+    if (changes := _uncommitted()) is None:
+        change(state.outbox)
+        catch_up()
+    else:
+        changes.append(change)
+
+
+def _uncommitted() -> list[Change] | None:
     if not state.has_outbox:
         raise Error("no-outbox", "the provider has no outbox: call `testing.use_outbox`")
-    return state.draft or state.outbox
+    return next(reversed(state.uncommitted.values()), None)
 
 
 def _waiting(to: Destination, message: SimpleNamespace, start: float) -> SimpleNamespace:

@@ -2,15 +2,20 @@
 
 import re
 import sqlite3
+from contextlib import suppress
 from dataclasses import dataclass
 from types import SimpleNamespace
 
 from .._error import Error
+from .control import Control, parse
 from .outbox import catch_up
-from .state import Tables, state
+from .state import state
 
 # A parameter, or a literal or comment, in which `$1` is none.
 _TOKEN = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|\$(\d+)(?:::\w+)?""", re.DOTALL)
+
+# The savepoint that stands for the statement BEGIN inside a transaction from the function `begin`.
+_BLOCK = "wattle_block"
 
 
 @dataclass
@@ -21,9 +26,65 @@ class Value:
 Value_Null = Value_Boolean = Value_Integer = Value_Real = Value_Text = Value_Blob = Value
 
 
-@dataclass
+class Open:
+    """An open transaction, with its changes to the outbox."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        _run_alone(database, "BEGIN", [])
+        self._database = database
+        self._changes = state.uncommitted[database] = []
+        self.savepoints: list[tuple[str, int]] = []  # each with the number of changes before it
+
+    def run(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
+        if not self._is_alive():
+            raise Error("rolled-back", "the transaction was rolled back: end it, and begin again")
+        try:
+            return _run(self._database, statement, parameters)
+        finally:
+            if not self._database.in_transaction:  # after `OR ROLLBACK`
+                self._forget()
+
+    def control_savepoint(self, control: Control) -> None:
+        verb = control.kind.replace("-", " ")
+        self.run(f"{verb} [{control.name}]", [])
+        if control.kind == "savepoint":
+            self.savepoints.append((control.name, len(self._changes)))
+            return
+        while self.savepoints[-1][0] != control.name:
+            self.savepoints.pop()
+        if control.kind == "release":
+            self.savepoints.pop()
+        else:
+            del self._changes[self.savepoints[-1][1] :]
+
+    def end(self, commit: bool) -> None:
+        """Ends the transaction, even if the commit fails."""
+        try:
+            if commit:
+                self.run("COMMIT", [])
+                for change in self._changes:
+                    change(state.outbox)
+        finally:
+            if self._is_alive():
+                self._database.rollback()
+                self._forget()
+            catch_up()
+
+    def _is_alive(self) -> bool:
+        return state.uncommitted.get(self._database) is self._changes
+
+    def _forget(self) -> None:
+        del state.uncommitted[self._database]
+
+
 class Session:
-    database: sqlite3.Connection
+    def __init__(self, database: sqlite3.Connection, transaction: Open | None = None) -> None:
+        self.database, self._open = database, transaction
+
+    def __del__(self) -> None:
+        # The garbage collector may run on a thread that SQLite refuses.
+        with suppress(sqlite3.Error):
+            self._end(commit=False)
 
     def execute(self, statement: str, parameters: list[Value]) -> int:
         before = self.database.total_changes
@@ -32,48 +93,23 @@ class Session:
         return 0 if self.database.total_changes == before else int(changes)
 
     def query(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
-        # SQLite would number `$2` in the order of appearance.
-        text = _TOKEN.sub(lambda token: f"?{token[1]}" if token[1] else token[0], statement)
-        try:
-            cursor = self.database.execute(text, [parameter.value for parameter in parameters])
-            rows = [[Value(value) for value in row] for row in cursor]
-        except sqlite3.IntegrityError as error:
-            raise Error("constraint", str(error)) from None
-        except (sqlite3.Error, sqlite3.Warning) as error:
-            raise Error("no-such-table" if str(error).startswith("no such table") else "syntax", str(error)) from None
-        return SimpleNamespace(columns=[column[0] for column in cursor.description or ()], rows=rows)
+        if control := parse(statement, bool(parameters)):
+            self._control(control)
+            return SimpleNamespace(columns=[], types=[], rows=[])
+        return self._open.run(statement, parameters) if self._open else _run_alone(self.database, statement, parameters)
 
+    def _control(self, control: Control) -> None:
+        raise NotImplementedError
 
-class Transaction(Session):
-    _is_open = True
-
-    def query(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
-        if not self._is_open:
-            raise Error("rolled-back", "the transaction has ended")
-        try:
-            return super().query(statement, parameters)
-        except Error:
-            self.roll_back()
-            raise
-
-    def commit(self) -> None:
-        self.query("COMMIT", [])
-        state.published += state.uncommitted or []
-        state.outbox = state.draft or state.outbox
-        self._end()
-
-    def roll_back(self) -> None:
-        if self._is_open:
-            self.database.rollback()
-            self._end()
-
-    def _end(self) -> None:
-        self._is_open = False
-        state.uncommitted = state.draft = None
-        catch_up()
+    def _end(self, commit: bool) -> None:
+        transaction, self._open = self._open, None
+        if transaction:
+            transaction.end(commit)
 
 
 class Connection(Session):
+    _began_with_savepoint = False
+
     @staticmethod
     def open(name: str) -> "Connection":
         if name not in state.databases:
@@ -81,14 +117,86 @@ class Connection(Session):
             state.databases[name].execute("PRAGMA foreign_keys = ON")
         return Connection(state.databases[name])
 
-    def query(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
-        if self.database.in_transaction:
-            raise Error("busy", "a transaction is open on this database: run the statement in it")
-        return super().query(statement, parameters)
+    def begin(self) -> "Transaction":
+        return Transaction(self.database, self._begin())
 
-    def begin(self) -> Transaction:
-        self.query("BEGIN", [])
-        if state.has_outbox and state.uncommitted is None:
-            state.uncommitted = []
-            state.draft = Tables(list(state.outbox.sent), dict(state.outbox.scheduled))
-        return Transaction(self.database)
+    def _begin(self) -> Open:
+        if self._open:
+            raise Error("refused", "a transaction is already open on this connection: end it first, or use SAVEPOINT")
+        return Open(self.database)
+
+    def _control(self, control: Control) -> None:
+        if control.kind == "begin" or (control.kind == "savepoint" and not self._open):
+            self._open = self._begin()
+            self._began_with_savepoint = control.kind == "savepoint"
+        if not self._open:
+            if control != Control("rollback"):
+                raise Error("refused", "no transaction is open on this connection: run BEGIN first")
+        elif control.kind in ("commit", "rollback"):
+            self._end(commit=control.kind == "commit")
+            if control.is_chained:
+                self._control(Control("begin"))
+        elif control.name:
+            self._open.control_savepoint(control)
+            if self._began_with_savepoint and not self._open.savepoints:
+                self._end(commit=True)
+
+
+class Transaction(Session):
+    _is_in_block = False
+
+    def query(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
+        self._require_open()
+        try:
+            return super().query(statement, parameters)
+        except Error:
+            self.roll_back()
+            raise
+
+    def commit(self) -> None:
+        self._require_open()
+        self._end(commit=True)
+
+    def roll_back(self) -> None:
+        self._end(commit=False)
+
+    def _require_open(self) -> Open:
+        if not self._open:
+            raise Error("rolled-back", "the transaction has ended")
+        return self._open
+
+    def _control(self, control: Control) -> None:
+        transaction = self._require_open()
+        if control.name:
+            transaction.control_savepoint(control)
+            return
+        if self._is_in_block == (control.kind == "begin"):
+            raise Error("refused", "inside a transaction, each BEGIN must be followed by one COMMIT or ROLLBACK")
+        if control.kind == "rollback":
+            transaction.control_savepoint(Control("rollback-to", _BLOCK))
+        if control.kind != "begin":
+            transaction.control_savepoint(Control("release", _BLOCK))
+        self._is_in_block = control.kind == "begin" or control.is_chained
+        if self._is_in_block:
+            transaction.control_savepoint(Control("savepoint", _BLOCK))
+
+
+def _run_alone(database: sqlite3.Connection, statement: str, parameters: list[Value]) -> SimpleNamespace:
+    if database.in_transaction:
+        raise Error("busy", "a transaction is open on this database: run the statement in it")
+    return _run(database, statement, parameters)
+
+
+def _run(database: sqlite3.Connection, statement: str, parameters: list[Value]) -> SimpleNamespace:
+    # SQLite would number `$2` in the order of appearance.
+    text = _TOKEN.sub(lambda token: f"?{token[1]}" if token[1] else token[0], statement)
+    try:
+        cursor = database.execute(text, [parameter.value for parameter in parameters])
+        rows = [[Value(value) for value in row] for row in cursor]
+    except sqlite3.IntegrityError as error:
+        raise Error("constraint", str(error)) from None
+    except (sqlite3.Error, sqlite3.Warning) as error:
+        raise Error("no-such-table" if str(error).startswith("no such table") else "syntax", str(error)) from None
+    columns = [column[0] for column in cursor.description or ()]
+    # `sqlite3` does not report the declared types.
+    return SimpleNamespace(columns=columns, types=[""] * len(columns), rows=rows)

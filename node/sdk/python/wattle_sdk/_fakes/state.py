@@ -1,6 +1,6 @@
 import sqlite3
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import SimpleNamespace
 
 
@@ -8,8 +8,21 @@ from types import SimpleNamespace
 class Tables:
     """The messages of an outbox."""
 
-    sent: list[SimpleNamespace]
-    scheduled: dict[str, SimpleNamespace]
+    durable: list[SimpleNamespace] = field(default_factory=list)
+    sent: list[SimpleNamespace] = field(default_factory=list)
+    scheduled: dict[str, SimpleNamespace] = field(default_factory=dict)
+
+
+Change = Callable[[Tables], object]
+
+
+@dataclass
+class Client:
+    """The other end of a WebSocket."""
+
+    received: list[str | bytes] = field(default_factory=list)
+    groups: set[str] = field(default_factory=set)
+    is_closed: bool = False
 
 
 class State:
@@ -26,9 +39,10 @@ class State:
         self.databases: dict[str, sqlite3.Connection] = {}
         self.responders: dict[str, Callable[[SimpleNamespace], None]] = {}
         self.published: list[SimpleNamespace] = []
-        self.uncommitted: list[SimpleNamespace] | None = None
-        self.outbox = Tables([], {})
-        self.draft: Tables | None = None  # the outbox as the open transaction sees it
+        self.outbox = Tables()
+        # What each open transaction will do to the outbox when it commits. Messages join the newest, which is last.
+        self.uncommitted: dict[sqlite3.Connection, list[Change]] = {}
+        self.clients: dict[str, Client] = {}
         self.handling: SimpleNamespace | None = None
         self.origin_app: str | None = None
         self.has_outbox = False
