@@ -6,7 +6,8 @@ from wasi_http import respond
 from wit_world.imports.types import IncomingRequest, ResponseOutparam
 
 import checks
-from wattle_sdk import kv, messages, timers
+import engine_checks
+from wattle_sdk import kv, messages, timers, websockets
 
 
 class IncomingHandler:
@@ -18,7 +19,7 @@ class IncomingHandler:
 
 def failures() -> list[str]:
     found = []
-    for check in checks.ALL:
+    for check in *checks.ALL, *engine_checks.ALL:
         try:
             check()
         except Exception as error:
@@ -29,6 +30,10 @@ def failures() -> list[str]:
 @messages.handler
 def on_message(message: messages.Message) -> None:
     checks.receive(message)
+
+
+@websockets.handler
+class Chat(checks.Chat): ...
 
 
 @timers.handler

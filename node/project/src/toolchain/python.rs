@@ -1,5 +1,7 @@
 //! Python: componentize-py, which puts the interpreter and the program into one component.
 
+mod loader;
+
 use std::path::{Path, PathBuf};
 
 use crate::process::{self, Tool};
@@ -26,6 +28,9 @@ pub(super) fn compile(
         );
         return Err(BuildError::NoComponent { why });
     }
+    let at = part.folder.join(scratch);
+    let file_error = |why| BuildError::File { path: at.clone(), why };
+    loader::write(&at, &module).map_err(file_error)?;
     let made = scratch.join("component.wasm");
     let Interfaces { folder, world } = part.interfaces();
     let mut componentize = process::command(&part.folder, "componentize-py");
@@ -33,7 +38,12 @@ pub(super) fn compile(
     if let Some(world) = world {
         componentize.args(["--world", &world]);
     }
-    componentize.args(["componentize", &module, "--output"]).arg(&made);
+    // The loader relies on the order of these two folders.
+    componentize.args(["componentize", loader::MAIN, "-p", ".", "-p"]).arg(scratch);
+    componentize.arg("--output").arg(&made);
     process::run(componentize, COMPONENTIZE, on_line)?;
+    for warning in loader::warnings(&at).map_err(file_error)?.lines() {
+        on_line(BuildLine::Output(format!("warning: {warning}")));
+    }
     Ok(made)
 }

@@ -1,0 +1,63 @@
+"""What `wattle component build` adds to the engine. These checks mean something only on a node."""
+
+import os
+import random
+import sys
+from datetime import datetime
+from importlib import import_module, resources
+from pathlib import Path
+from zoneinfo import ZoneInfo, available_timezones
+
+TOKYO = ZoneInfo("Asia/Tokyo")
+GENERATOR, SEEDED, RESTORED = random.Random(), random.Random(7), random.Random()
+AT_BUILD = GENERATOR.getstate()
+RESTORED.setstate(SEEDED.getstate())
+
+
+def lazy_imports() -> None:
+    assert datetime.strptime("1 March 2026", "%d %B %Y") == datetime(2026, 3, 1)
+    # The build can't see these names.
+    for name in "email.mime.text", "statistics", "xml.dom.minidom":
+        assert name not in sys.modules and import_module(name).__name__ == name
+
+
+def codecs() -> None:
+    for codec, text, encoded in (
+        ("cp1252", "€", b"\x80"),
+        ("utf-8-sig", "a", b"\xef\xbb\xbfa"),
+        ("idna", "bücher.example", b"xn--bcher-kva.example"),
+        ("shift_jis", "茶", b"\x92\x83"),
+    ):
+        assert (text.encode(codec), encoded.decode(codec)) == (encoded, text), codec
+
+
+def time_zones() -> None:
+    assert datetime.fromtimestamp(0, TOKYO).hour == 9
+    offsets = [datetime(2040, month, 1, tzinfo=ZoneInfo("Europe/Berlin")).strftime("%z") for month in (1, 7)]
+    assert offsets == ["+0100", "+0200"] and "Asia/Kolkata" in available_timezones()
+
+
+def files() -> None:
+    assert "[import_interface_names]" in resources.files("wattle_sdk").joinpath("componentize-py.toml").read_text()
+    here = Path(__file__)
+    assert here.stat().st_size == len(here.read_bytes()) and here in here.parent.glob("*.py")
+    assert os.access(here, os.R_OK) and not os.access(here, os.W_OK)
+    assert not any(here.with_name(name).exists() for name in ("app.toml", "test_fakes.py", ".venv"))
+
+
+def tracebacks() -> None:
+    import traceback
+
+    try:
+        int("no number")
+    except Exception:
+        text = traceback.format_exc()
+    assert 'engine_checks.py", line ' in text and 'int("no number")' in text, text
+
+
+def seeds() -> None:
+    assert GENERATOR.getstate() != AT_BUILD
+    assert SEEDED.getstate() == RESTORED.getstate() == random.Random(7).getstate()
+
+
+ALL = lazy_imports, codecs, time_zones, files, tracebacks, seeds
