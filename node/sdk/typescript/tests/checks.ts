@@ -3,31 +3,23 @@
 import * as blobs from "#wattle/blobs";
 import * as config from "#wattle/config";
 import * as delivery from "#wattle/delivery";
-import { WattleError } from "#wattle/error";
 import type { Message } from "#wattle/handlers";
 import * as kv from "#wattle/kv";
 import * as messages from "#wattle/messages";
 import * as outbox from "#wattle/outbox";
+import * as passwords from "#wattle/passwords";
 import * as requests from "#wattle/requests";
 import * as secrets from "#wattle/secrets";
 import * as sql from "#wattle/sql";
+import * as websockets from "#wattle/websockets";
+import { drivers } from "./drivers.ts";
+import { equal, fails } from "./expect.ts";
+import { standards } from "./standards.ts";
 
 const HOUR = 3_600_000;
 
-function equal<T>(actual: T, expected: NoInfer<T>): void {
-  const show = (value: T) => JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}n` : part));
-  if (show(actual) !== show(expected)) throw new Error(`expected ${show(expected)}, but got ${show(actual)}`);
-}
-
-function fails(kind: string, work: () => unknown): void {
-  try {
-    work();
-  } catch (error) {
-    if (error instanceof WattleError && error.kind === kind) return;
-    throw error;
-  }
-  throw new Error(`expected ${kind} from ${work}`);
-}
+/** The hash of "sesame". */
+const CHEAP_HASH = "$argon2i$v=19$m=64,t=1,p=2$c2FsdHNhbHQ$c0OgqRmgkCaANHvDG4h8A7b423IT2UtF";
 
 export function receive(message: Message): void {
   if (requests.isRequest()) requests.reply(message.text().toUpperCase());
@@ -53,7 +45,23 @@ export function outcomes(): string[] {
   });
 }
 
+export const room: websockets.Handler = {
+  open(connection, { url }) {
+    if (url.pathname !== "/room") return { status: 404, reason: "no such room" };
+    connection.join("room");
+    connection.send("welcome");
+    return { state: "room" };
+  },
+  message(connection, state, data) {
+    if (data === "bye") connection.close(4000, "bye");
+    else websockets.broadcast(state, data);
+  },
+};
+
 export const checks = {
+  ...drivers,
+  ...standards,
+
   settings() {
     equal([config.require("tax"), secrets.require("token")], ["19", "sesame"]);
     fails("not-found", () => config.require("other"));
@@ -98,6 +106,76 @@ export const checks = {
     fails("not-found", () => db.transaction((tx) => [insert(tx, 2), config.require("other")]));
     fails("rolled-back", () => db.transaction((tx) => [insert(tx, 3), fails("constraint", () => insert(tx, 1))]));
     equal(db.query("SELECT id FROM ids"), [{ id: 1 }]);
+  },
+
+  arrays() {
+    const { columns, rows } = sql.open().queryArrays("SELECT 1 AS id, 'a' AS id, NULL AS note, $1 AS large", [2n ** 60n]);
+    equal([columns, rows], [["id", "id", "note", "large"], [[1, "a", null, 2n ** 60n]]]);
+    equal([rows, rows[0]].every((array) => array instanceof Array), true);
+  },
+
+  transactionStatements() {
+    const db = sql.open();
+    const run = (...statements: string[]) => statements.forEach((statement) => db.execute(statement));
+    const insert = (id: number) => `INSERT INTO steps VALUES (${id})`;
+    run("CREATE TABLE steps (id INTEGER PRIMARY KEY)", "ROLLBACK");
+    for (const statement of ["COMMIT", "RELEASE a", "ROLLBACK TO a", "COMMIT PREPARED 'a'"]) fails("refused", () => run(statement));
+    fails("syntax", () => run("BEGIN; SELECT 1"));
+    fails("syntax", () => db.execute("BEGIN", [1]));
+
+    run("/* a comment */ begin immediate;", insert(1));
+    fails("refused", () => run("BEGIN"));
+    fails("refused", () => db.transaction(() => {}));
+    fails("constraint", () => run(insert(1)));
+    run("SAVEPOINT a", insert(2), 'ROLLBACK TO SAVEPOINT "A"', insert(3), "RELEASE a", "COMMIT AND CHAIN", insert(4), "ABORT");
+
+    run("START TRANSACTION", insert(5));
+    fails("constraint", () => run("INSERT OR ROLLBACK INTO steps VALUES (1)"));
+    for (const statement of [insert(6), "COMMIT"]) fails("rolled-back", () => run(statement));
+
+    run("SAVEPOINT outer", insert(7), "SAVEPOINT inner", "RELEASE outer", "ROLLBACK");
+    db.transaction((tx) => ["BEGIN", insert(8), "ROLLBACK", "BEGIN", insert(9), "COMMIT"].map((statement) => tx.execute(statement)));
+    fails("refused", () => db.transaction((tx) => [tx.execute(insert(10)), tx.execute("COMMIT")]));
+    equal(db.queryArrays("SELECT id FROM steps").rows.flat(), [1, 3, 7, 9]);
+  },
+
+  outboxStatements() {
+    const db = sql.open();
+    const publish = (note: string) => messages.publishDurable("checks.note", JSON.stringify(note));
+    db.execute("BEGIN");
+    publish("rolled back");
+    outbox.schedule("begun", HOUR, "checks.note", "");
+    db.execute("ROLLBACK");
+    equal(outbox.cancel("begun"), false);
+
+    db.execute("BEGIN");
+    outbox.schedule("kept", HOUR, "checks.note", "");
+    db.execute("SAVEPOINT a");
+    publish("undone");
+    outbox.schedule("undone", HOUR, "checks.note", "");
+    equal(outbox.cancel("kept"), true);
+    db.execute("ROLLBACK TO a");
+    publish("durable");
+    db.execute("COMMIT");
+    equal(["kept", "undone"].map(outbox.cancel), [true, false]);
+  },
+
+  passwords() {
+    const hash = passwords.hash("sésame");
+    equal(/^\$argon2id\$v=19\$m=19456,t=2,p=1\$[^$]{22}\$[^$]{43}$/.test(hash), true);
+    equal(passwords.verify(new TextEncoder().encode("sésame"), hash), true);
+    equal(["sesame", "other"].map((password) => passwords.verify(password, CHEAP_HASH)), [true, false]);
+    for (const other of ["", "$2b$10$abc", CHEAP_HASH.replace("t=1", "t=0")]) fails("invalid", () => passwords.verify("", other));
+    for (const cost of ["m=4000000,t=1", "m=64,t=4000000000"]) fails("too-costly", () => passwords.verify("", CHEAP_HASH.replace("m=64,t=1", cost)));
+  },
+
+  webSockets() {
+    const connection = new websockets.Connection("unknown");
+    equal(websockets.broadcast("empty", Uint8Array.of(1)), { connections: 0, missedGateways: 0 });
+    fails("invalid", () => websockets.broadcast("", "text"));
+    fails("invalid", () => connection.join("g".repeat(257)));
+    fails("invalid", () => connection.send("a".repeat(256 * 1024 + 1)));
+    for (const code of [1005, 65_536 + 1000]) fails("invalid", () => connection.close(code));
   },
 
   objects() {

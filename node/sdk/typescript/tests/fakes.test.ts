@@ -7,7 +7,8 @@ import { publishDurable } from "#wattle/messages";
 import * as outbox from "#wattle/outbox";
 import * as sql from "#wattle/sql";
 import * as testing from "#wattle/testing";
-import { checks, outcomes, receive } from "./checks.ts";
+import { Connection, onWebSocket } from "#wattle/websockets";
+import { checks, outcomes, receive, room } from "./checks.ts";
 
 beforeEach(() => {
   testing.reset();
@@ -69,5 +70,37 @@ test("the clock publishes scheduled messages in order, and expires sent ones", a
   assert.throws(() => outbox.cancel("a"), { kind: "no-outbox" });
 });
 
-test("a handler's exception becomes the string of its interface", () =>
-  assert.rejects(onMessage(receive).handle(new Message("a", "{")), (error) => typeof error === "string"));
+test("only the committed messages of BEGIN and savepoints are published", () => {
+  checks.outboxStatements();
+  assert.deepEqual(testing.published().map((message) => message.json()), ["durable"]);
+});
+
+test("the end of a handler rolls back the transaction that it has left open", async () => {
+  await testing.deliver(() => [sql.open().execute("BEGIN"), publishDurable("abandoned", "")], new Message("a", ""), "north");
+  sql.open().transaction(() => publishDurable("committed", ""));
+  assert.deepEqual(testing.published().map((message) => message.subject), ["committed"]);
+});
+
+test("a handler's exception is logged with its trace, and becomes the string of its interface", async (context) => {
+  const log = context.mock.method(console, "error", () => {});
+  await assert.rejects(onMessage(receive).handle(new Message("a", "{")), (error) => typeof error === "string");
+  assert.match(log.mock.calls[0]?.arguments[0].stack, /at receive /);
+});
+
+test("the members of a group receive its messages until they are closed", async () => {
+  const [handler, a, b] = [onWebSocket(room), new Connection("a"), new Connection("b")];
+  const request = (pathWithQuery: string) => ({ pathWithQuery, headers: [], protocols: [] });
+  await assert.rejects(handler.onOpen("c", request("//host/room")), { status: 404 });
+  for (const { id } of [a, b]) assert.equal((await handler.onOpen(id, request("/room?id=1"))).state, "room");
+  await handler.onMessage("b", "room", { tag: "text", val: "bye" });
+  await handler.onMessage("a", "room", { tag: "binary", val: Uint8Array.of(7) });
+  assert.deepEqual([a, b].map(testing.received), [["welcome", Uint8Array.of(7)], ["welcome"]]);
+  assert.throws(() => b.send("late"), { kind: "closed" });
+});
+
+test("a WebSocket is refused if its handler throws, or returns no decision", async (context) => {
+  context.mock.method(console, "error", () => {});
+  for (const open of [() => JSON.parse("{"), () => JSON.parse("false")]) {
+    await assert.rejects(onWebSocket({ open, message() {} }).onOpen("a", { pathWithQuery: "/", headers: [], protocols: [] }), { status: 500 });
+  }
+});

@@ -1,6 +1,6 @@
 // Turns functions into the exports that handle messages and timers. After an exception, the node retries the call.
 
-import { adopt, toBytes, toText } from "./internal.js";
+import { adopt, run, toBytes, toText } from "./internal.js";
 
 /** @typedef {{ publisher: string, sequence: bigint }} MessageId */
 /** @typedef {{ timer: string, planned: Date, attempt: number }} Firing */
@@ -43,14 +43,4 @@ export function onMessage(handler) {
  */
 export function onTimer(handler) {
   return { handle: (firing) => run(() => handler({ ...firing, planned: new Date(Number(firing.planned)) })) };
-}
-
-/** @param {() => unknown} work */
-async function run(work) {
-  try {
-    await work();
-  } catch (error) {
-    // The interfaces' error type is a string. Throwing anything else terminates the component.
-    throw String(error);
-  }
 }

@@ -35,7 +35,29 @@ function convert(payload) {
   if (typeof payload === "string") return new WattleError(/^[a-z-]+$/.test(payload) ? payload : "other", payload);
   if (payload.tag === "store-error" && payload.val) return convert(payload.val);
   if (payload.tag === "cas-failed") dispose(payload.val);
+  if (payload.tag === "closed") return new WattleError("closed", "the connection or stream is closed");
   return new WattleError(payload.tag, typeof payload.val === "string" ? payload.val : `${payload.tag}: check the component's links`);
+}
+
+/**
+ * Runs a handler whose interface has a string as its error. Throwing anything else terminates the component.
+ * @param {() => unknown} work
+ */
+export async function run(work) {
+  try {
+    await work();
+  } catch (error) {
+    throw report(error);
+  }
+}
+
+/**
+ * Logs a handler's exception with its stack trace, and returns its text. A rejected message is not a bug, and needs no trace.
+ * @param {unknown} error
+ */
+export function report(error) {
+  if (error instanceof Error && !(error instanceof WattleError && error.kind === "rejected")) console.error(error);
+  return String(error);
 }
 
 /**

@@ -33,6 +33,25 @@ export function lower(val) {
 }
 
 /**
+ * @param {Variant} variant
+ * @returns {Value}
+ */
+export function lift({ val = null }) {
+  return typeof val === "bigint" ? narrow(val) : adopt(val);
+}
+
+/**
+ * The position of a column whose name must be unique.
+ * @param {string[]} columns
+ * @param {string} column
+ */
+export function positionOf(columns, column) {
+  const index = columns.indexOf(column);
+  if (index >= 0 && index === columns.lastIndexOf(column)) return index;
+  throw new WattleError("invalid", `expected one column "${column}" among (${columns.join(", ")}): name it with AS`);
+}
+
+/**
  * @param {string[]} columns
  * @param {Variant[]} row
  * @param {Shape} [shape]
@@ -40,13 +59,9 @@ export function lower(val) {
  */
 export function decodeRow(columns, row, shape) {
   const entries = (shape ? Object.keys(shape) : columns).map((column) => {
-    const index = columns.indexOf(column);
-    if (index < 0 || index !== columns.lastIndexOf(column)) {
-      throw new WattleError("invalid", `expected one column "${column}" among (${columns.join(", ")}): name it with AS`);
-    }
-    const { tag, val = null } = row[index];
-    const value = convert(typeof val === "bigint" ? narrow(val) : adopt(val), shape?.[column]);
-    if (value === undefined) throw new WattleError("invalid", `the ${tag} in column "${column}" is not a ${shape?.[column]}`);
+    const index = positionOf(columns, column);
+    const value = convert(lift(row[index]), shape?.[column]);
+    if (value === undefined) throw new WattleError("invalid", `the ${row[index].tag} in column "${column}" is not a ${shape?.[column]}`);
     return [column, value];
   });
   return Object.fromEntries(entries);

@@ -3,7 +3,7 @@
 import * as host from "#host/sql";
 import { WattleError } from "./error.js";
 import { call } from "./internal.js";
-import { decodeRow, lower } from "./rows.js";
+import { decodeRow, lift, lower } from "./rows.js";
 
 /** @import { Row, Shape, Value } from "./rows.js" */
 
@@ -40,7 +40,18 @@ export class Executor {
    */
   query(statement, params = [], shape) {
     const { columns, rows } = call(() => this.#session.query(statement, params.map(lower)));
-    return rows.map((row) => /** @type {Row<S>} */ (decodeRow(columns, row, shape)));
+    return Array.from(rows, (row) => /** @type {Row<S>} */ (decodeRow(columns, row, shape)));
+  }
+
+  /**
+   * Returns the names of the columns, which may repeat, and each row as an array.
+   * @param {string} statement
+   * @param {Value[]} params
+   * @returns {{ columns: string[], rows: Value[][] }}
+   */
+  queryArrays(statement, params = []) {
+    const { columns, rows } = call(() => this.#session.query(statement, params.map(lower)));
+    return { columns: Array.from(columns), rows: Array.from(rows, (row) => Array.from(row, lift)) };
   }
 
   /**
@@ -58,7 +69,7 @@ export class Executor {
   }
 }
 
-/** A connection, on which each statement is its own transaction. */
+/** A connection, on which each statement is its own transaction, except after the statement `BEGIN`. */
 export class Database extends Executor {
   #connection;
 

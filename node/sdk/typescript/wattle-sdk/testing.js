@@ -71,6 +71,7 @@ export async function deliver(handler, message, origin) {
   const handling = (state.handling = { origin });
   const isHandled = await (async () => handler(message))().then(() => true, () => false);
   state.handling = undefined;
+  for (const database of state.databases.values()) database.abandon();
   const reason = handling.rejection;
   const tag = reason !== undefined ? "parked" : isHandled ? "handled" : "waiting";
   if (found) found.outcome = { tag, val: reason };
@@ -84,6 +85,14 @@ export async function deliver(handler, message, origin) {
  */
 export function respond(subject, handler) {
   state.responders.set(subject, handler);
+}
+
+/**
+ * Takes the messages that were sent to a WebSocket since the last call.
+ * @param {{ id: string }} connection
+ */
+export function received(connection) {
+  return state.clients.get(connection.id)?.received.splice(0) ?? [];
 }
 
 /**

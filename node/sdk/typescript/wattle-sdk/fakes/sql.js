@@ -1,130 +1,156 @@
-// SQLite in memory, with a node's rules for parameters, transactions and errors.
+// Connections and transactions, with a node's rules for `BEGIN`, savepoints and errors.
 
-import { lower } from "../rows.js";
-import { catchUp } from "./outbox.js";
-import { failure, state } from "./state.js";
+import { parse } from "./control.js";
+import { Database } from "./database.js";
+import { failure } from "./state.js";
 
-/** @import { Database } from "sql.js" */
-/** @import { Value, Variant } from "../rows.js" */
-/** @typedef {{ bind(values: Value[]): void, get(params: null, options: { useBigInt: true }): Value[] }} WithBigInts */
+/** @import { Variant } from "../rows.js" */
+/** @import { Control } from "./control.js" */
 
-// A project without SQL does not install it.
-const sqlite = await import("sql.js").then((module) => module.default(), () => undefined);
+/** The savepoint that stands for a `BEGIN` inside a transaction of the function `begin`. */
+const BLOCK = "wattle_block";
 
-/** A parameter, or a literal or comment, in which `$1` is none. */
-const TOKEN = /'[^']*'|"[^"]*"|--.*|\/\*[^]*?\*\/|[$?](\d+)(?:::\w+)?|(\?|[:@$]\w+)/g;
+const NOTHING = { columns: [], rows: [], changed: 0n };
 
-/** @type {WeakMap<Database, Session>} */
-const openTransactions = new WeakMap();
+export class Connection {
+  #name;
+  /** Whether a savepoint has begun the transaction, so that releasing it commits. */
+  #isImplicit = false;
+  /** @type {Database | undefined} The database that has rolled back the transaction, until a statement ends that. */
+  #failed;
 
-class Session {
-  constructor(/** @type {Database} */ database) {
-    this.database = database;
+  static open(/** @type {string} */ name) {
+    Database.named(name);
+    return new Connection(name);
+  }
+
+  constructor(/** @type {string} */ name) {
+    this.#name = name;
   }
 
   execute(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
-    const total = () => this.database.exec("SELECT total_changes()")[0].values[0][0];
-    const before = total();
-    this.query(statement, params);
-    return BigInt(total() === before ? 0 : this.database.getRowsModified());
+    return this.query(statement, params).changed;
   }
 
   query(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
-    return this.#guard(() => {
-      const text = numbered(statement, params.length);
-      if ([...this.database.iterateStatements(text)].length !== 1) throw new Error("expected exactly one statement");
-      const prepared = this.database.prepare(text);
-      const exact = /** @type {WithBigInts} */ (prepared);
-      try {
-        exact.bind(params.map(({ val = null }) => val));
-        const rows = [];
-        while (prepared.step()) rows.push(exact.get(null, { useBigInt: true }).map(lower));
-        return { columns: prepared.getColumnNames(), rows };
-      } finally {
-        prepared.free();
-      }
-    });
+    const control = controlOf(statement, params);
+    const database = Database.named(this.#name);
+    try {
+      if (!control) return this.#usable(database).run(statement, params);
+      this.#control(database, control, statement);
+      return NOTHING;
+    } catch (error) {
+      if (database.owner === this && database.hasRolledBack()) this.#failed = database;
+      throw error;
+    }
   }
 
   /** Runs any number of statements without parameters. */
   script(/** @type {string} */ statements) {
-    this.#guard(() => this.database.exec(statements));
-  }
-
-  /** Rolls back, if this is the open transaction. */
-  abort() {
-    if (openTransactions.get(this.database) !== this) return;
-    openTransactions.delete(this.database);
-    state.uncommitted = state.draft = undefined;
-    catchUp();
-    // The savepoint begins a transaction if SQLite has rolled back by itself.
-    this.database.exec("SAVEPOINT ending; ROLLBACK");
-  }
-
-  /**
-   * @template T
-   * @param {() => T} work
-   */
-  #guard(work) {
-    const open = openTransactions.get(this.database);
-    if (open !== this && this instanceof Transaction) throw failure("rolled-back", "the transaction has ended");
-    if (open !== this && open) throw failure("busy", "a transaction is open on this database: run the statement in it");
-    try {
-      return work();
-    } catch (error) {
-      this.abort();
-      // sql.js reports no error codes.
-      const message = error instanceof Error ? error.message : String(error);
-      if (message.includes("constraint failed")) throw failure("constraint", message);
-      throw failure(message.startsWith("no such table") ? "no-such-table" : "syntax", message);
-    }
-  }
-}
-
-export class Connection extends Session {
-  static open(/** @type {string} */ name) {
-    if (!sqlite) throw new Error('tests with SQL need the package sql.js: run "wattle add sql" and "npm install"');
-    if (!state.databases.has(name)) state.databases.set(name, new sqlite.Database().run("PRAGMA foreign_keys = ON"));
-    return new Connection(/** @type {Database} */ (state.databases.get(name)));
+    this.#usable(Database.named(this.#name)).script(statements);
   }
 
   begin() {
-    this.script("BEGIN");
-    const transaction = new Transaction(this.database);
-    openTransactions.set(this.database, transaction);
-    if (state.hasOutbox) {
-      state.uncommitted ??= [];
-      state.draft ??= { sent: [...state.outbox.sent], scheduled: [...state.outbox.scheduled] };
-    }
+    const database = Database.named(this.#name);
+    const transaction = new Transaction(database);
+    this.#begin(database, transaction);
     return transaction;
+  }
+
+  #control(/** @type {Database} */ database, /** @type {Control} */ control, /** @type {string} */ statement) {
+    if (control.kind === "begin") return this.#begin(database, this);
+    if (database.owner !== this) {
+      // Error handlers roll back after a failed COMMIT, too.
+      if (control.kind === "end" && !control.commits && !control.chains) return;
+      if (control.kind !== "savepoint") throw failure("refused", "no transaction is open on this connection: run BEGIN first");
+      this.#begin(database, this);
+      this.#isImplicit = true;
+    }
+    if (control.kind === "end") {
+      try {
+        if (control.commits) this.#usable(database).commit();
+      } finally {
+        database.abandon();
+      }
+      if (control.chains) this.#begin(database, this);
+    } else if (this.#usable(database).savepoint(control.kind, control.name, statement) === 0 && this.#isImplicit) {
+      database.commit();
+    }
+  }
+
+  #begin(/** @type {Database} */ database, /** @type {object} */ owner) {
+    if (database.owner === this) throw failure("refused", "a transaction is already open on this connection: end it first, or use SAVEPOINT");
+    this.#usable(database).begin(owner);
+    this.#isImplicit = false;
+    this.#failed = undefined;
+  }
+
+  #usable(/** @type {Database} */ database) {
+    if (!database.owner) return database;
+    if (database.owner !== this) throw failure("busy", "a transaction is open on this database: run the statement in it");
+    if (this.#failed === database) throw failure("rolled-back", "the transaction was rolled back: run ROLLBACK, and begin again");
+    return database;
   }
 }
 
-export class Transaction extends Session {
+/** A transaction of the function `begin`, which the first error rolls back. */
+export class Transaction {
+  #database;
+  #hasBlock = false;
+
   static rollBack(/** @type {Transaction} */ transaction) {
-    transaction.abort();
+    if (transaction.#database.owner === transaction) transaction.#database.abandon();
   }
 
   static commit(/** @type {Transaction} */ transaction) {
-    transaction.script("COMMIT");
-    openTransactions.delete(transaction.database);
-    state.published.push(...(state.uncommitted ?? []));
-    state.outbox = state.draft ?? state.outbox;
-    state.uncommitted = state.draft = undefined;
-    catchUp();
+    transaction.#usable().commit();
+  }
+
+  constructor(/** @type {Database} */ database) {
+    this.#database = database;
+  }
+
+  execute(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
+    return this.query(statement, params).changed;
+  }
+
+  query(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
+    const database = this.#usable();
+    try {
+      const control = controlOf(statement, params);
+      if (!control) return database.run(statement, params);
+      if (control.kind === "begin") this.#openBlock();
+      else if (control.kind === "end") this.#closeBlock(control.commits, control.chains);
+      else database.savepoint(control.kind, control.name, statement);
+      return NOTHING;
+    } catch (error) {
+      database.abandon();
+      throw error;
+    }
+  }
+
+  #openBlock() {
+    if (this.#hasBlock) throw failure("refused", "a block is already open in this transaction: end it first, or use SAVEPOINT");
+    this.#database.savepoint("savepoint", BLOCK, `SAVEPOINT ${BLOCK}`);
+    this.#hasBlock = true;
+  }
+
+  #closeBlock(/** @type {boolean} */ commits, /** @type {boolean} */ chains) {
+    if (!this.#hasBlock) throw failure("refused", "no block is open in this transaction: run BEGIN first");
+    if (!commits) this.#database.savepoint("rollback-to", BLOCK, `ROLLBACK TO ${BLOCK}`);
+    this.#database.savepoint("release", BLOCK, `RELEASE ${BLOCK}`);
+    this.#hasBlock = false;
+    if (chains) this.#openBlock();
+  }
+
+  #usable() {
+    if (this.#database.owner !== this) throw failure("rolled-back", "the transaction has ended");
+    return this.#database;
   }
 }
 
-/** Rewrites `$2` as `?2`. SQLite would number the former in the order of appearance. */
-function numbered(/** @type {string} */ statement, /** @type {number} */ count) {
-  const names = new Set();
-  let last = 0;
-  const text = statement.replace(TOKEN, (token, number, name) => {
-    if (number) last = Math.max(last, Number(number));
-    if (name === "?" || (name && !names.has(name))) last++;
-    names.add(name);
-    return number ? `?${number}` : token;
-  });
-  if (last !== count) throw new Error(`${count} values are given, but the statement has ${last} parameters`);
-  return text;
+function controlOf(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
+  const control = parse(statement);
+  if (control && params.length > 0) throw failure("syntax", "a transaction statement takes no parameters");
+  return control;
 }

@@ -8,8 +8,9 @@ class State {
   /** @type {Map<string, Uint8Array>} */ secrets = new Map();
   /** @type {Map<string, Map<string, { value: Uint8Array, deadline: number }>>} */ buckets = new Map();
   /** @type {Map<string, Map<string, Uint8Array>>} */ containers = new Map();
-  /** @type {Map<string, { close(): void }>} */ databases = new Map();
+  /** @type {Map<string, { close(): void, abandon(): void }>} */ databases = new Map();
   /** @type {Map<string, (message: Message) => unknown>} */ responders = new Map();
+  /** @type {Map<string, import("./websockets.js").Client>} */ clients = new Map();
   /** @type {Message[]} */ published = [];
   /** @type {Message[] | undefined} */ uncommitted;
   /** @type {Tables} */ outbox = { sent: [], scheduled: [] };

@@ -16,6 +16,16 @@ export declare function call<T>(work: () => T): T;
  */
 export declare function adopt<T>(value: T): T;
 /**
+ * Runs a handler whose interface has a string as its error. Throwing anything else terminates the component.
+ * @param {() => unknown} work
+ */
+export declare function run(work: () => unknown): Promise<void>;
+/**
+ * Logs a handler's exception with its stack trace, and returns its text. A rejected message is not a bug, and needs no trace.
+ * @param {unknown} error
+ */
+export declare function report(error: unknown): string;
+/**
  * Frees a handle without waiting for the garbage collector.
  * @param {unknown} resource
  */

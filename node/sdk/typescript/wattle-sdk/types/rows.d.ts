@@ -44,6 +44,17 @@ export type Session = {
  */
 export declare function lower(val: Value): Variant;
 /**
+ * @param {Variant} variant
+ * @returns {Value}
+ */
+export declare function lift({ val }: Variant): Value;
+/**
+ * The position of a column whose name must be unique.
+ * @param {string[]} columns
+ * @param {string} column
+ */
+export declare function positionOf(columns: string[], column: string): number;
+/**
  * @param {string[]} columns
  * @param {Variant[]} row
  * @param {Shape} [shape]

@@ -23,6 +23,16 @@ export declare class Executor {
      */
     query<const S extends Shape = Shape>(statement: string, params?: Value[], shape?: S): Row<S>[];
     /**
+     * Returns the names of the columns, which may repeat, and each row as an array.
+     * @param {string} statement
+     * @param {Value[]} params
+     * @returns {{ columns: string[], rows: Value[][] }}
+     */
+    queryArrays(statement: string, params?: Value[]): {
+        columns: string[];
+        rows: Value[][];
+    };
+    /**
      * Returns the only row. Any other number of rows is an error.
      * @template {Shape} [const S=Shape]
      * @param {string} statement
@@ -32,7 +42,7 @@ export declare class Executor {
      */
     queryOne<const S extends Shape = Shape>(statement: string, params?: Value[], shape?: S): Row<S>;
 }
-/** A connection, on which each statement is its own transaction. */
+/** A connection, on which each statement is its own transaction, except after the statement `BEGIN`. */
 export declare class Database extends Executor {
     #private;
     /** @param {string} name */

@@ -41,6 +41,13 @@ export declare function deliver(handler: (message: import("./handlers.js").Messa
  */
 export declare function respond(subject: string, handler: (message: import("./handlers.js").Message) => unknown): void;
 /**
+ * Takes the messages that were sent to a WebSocket since the last call.
+ * @param {{ id: string }} connection
+ */
+export declare function received(connection: {
+    id: string;
+}): import("./websockets.js").Data[];
+/**
  * Applies the migrations in a folder, and those in a subfolder to the database of its name.
  * @param {string} folder Relative to the `package.json` of `npm test`, or else to the working directory.
  */

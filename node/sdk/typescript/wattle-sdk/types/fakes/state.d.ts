@@ -10,10 +10,12 @@ declare class State {
         deadline: number;
     }>>;
     /** @type {Map<string, Map<string, Uint8Array>>} */ containers: Map<string, Map<string, Uint8Array>>;
-    /** @type {Map<string, { close(): void }>} */ databases: Map<string, {
+    /** @type {Map<string, { close(): void, abandon(): void }>} */ databases: Map<string, {
         close(): void;
+        abandon(): void;
     }>;
     /** @type {Map<string, (message: Message) => unknown>} */ responders: Map<string, (message: Message) => unknown>;
+    /** @type {Map<string, import("./websockets.js").Client>} */ clients: Map<string, import("./websockets.js").Client>;
     /** @type {Message[]} */ published: Message[];
     /** @type {Message[] | undefined} */ uncommitted: Message[] | undefined;
     /** @type {Tables} */ outbox: Tables;

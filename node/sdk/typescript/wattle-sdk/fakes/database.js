@@ -1,0 +1,149 @@
+// One SQLite database in memory, whose transaction and savepoints include the outbox.
+
+import { lower } from "../rows.js";
+import { catchUp } from "./outbox.js";
+import { failure, state } from "./state.js";
+
+/** @import { Value, Variant } from "../rows.js" */
+/** @typedef {{ bind(values: Value[]): void, get(params: null, options: { useBigInt: true }): Value[] }} WithBigInts */
+/** @typedef {{ name: string, published: number, draft?: import("./outbox.js").Tables }} Savepoint */
+
+// A project without SQL does not install it.
+const sqlite = await import("sql.js").then((module) => module.default(), () => undefined);
+
+/** A parameter, or a literal or comment, in which `$1` is none. */
+const TOKEN = /'[^']*'|"[^"]*"|`[^`]*`|--.*|\/\*[^]*?\*\/|[$?](\d+)(?:::\w+)?|(\?|[:@$]\w+)/g;
+
+export class Database {
+  #sqlite;
+  /** @type {object | undefined} The connection or transaction that has begun the open transaction. */ owner;
+  /** @type {Savepoint[]} */ #savepoints = [];
+
+  /** @returns {Database} */
+  static named(/** @type {string} */ name) {
+    if (!state.databases.has(name)) state.databases.set(name, new Database());
+    return /** @type {Database} */ (state.databases.get(name));
+  }
+
+  constructor() {
+    if (!sqlite) throw new Error('tests with SQL need the package sql.js: run "wattle add sql" and "npm install"');
+    this.#sqlite = new sqlite.Database().run("PRAGMA foreign_keys = ON");
+  }
+
+  close() {
+    this.#sqlite.close();
+  }
+
+  /** @returns {{ columns: string[], rows: Variant[][], changed: bigint }} */
+  run(/** @type {string} */ statement, /** @type {Variant[]} */ params = []) {
+    return classifying(() => {
+      const text = numbered(statement, params.length);
+      if ([...this.#sqlite.iterateStatements(text)].length !== 1) throw new Error("expected exactly one statement");
+      const total = () => this.#sqlite.exec("SELECT total_changes()")[0].values[0][0];
+      const before = total();
+      const prepared = this.#sqlite.prepare(text);
+      const exact = /** @type {WithBigInts} */ (prepared);
+      try {
+        exact.bind(params.map(({ val = null }) => val));
+        const rows = [];
+        while (prepared.step()) rows.push(exact.get(null, { useBigInt: true }).map(lower));
+        return { columns: prepared.getColumnNames(), rows, changed: BigInt(total() === before ? 0 : this.#sqlite.getRowsModified()) };
+      } finally {
+        prepared.free();
+      }
+    });
+  }
+
+  /** Runs any number of statements without parameters. */
+  script(/** @type {string} */ statements) {
+    classifying(() => this.#sqlite.exec(statements));
+  }
+
+  begin(/** @type {object} */ owner) {
+    this.script("BEGIN");
+    this.owner = owner;
+    if (!state.hasOutbox) return;
+    state.uncommitted ??= [];
+    state.draft ??= copy(state.outbox);
+  }
+
+  /** Ends the transaction, even if the commit fails. */
+  commit() {
+    try {
+      this.script("COMMIT");
+      state.published.push(...(state.uncommitted ?? []));
+      state.outbox = state.draft ?? state.outbox;
+    } finally {
+      this.abandon();
+    }
+  }
+
+  /** Rolls back the open transaction, if there is one. */
+  abandon() {
+    if (!this.owner) return;
+    // The savepoint begins a transaction if SQLite has ended it already.
+    this.script("SAVEPOINT ending; ROLLBACK");
+    this.owner = state.uncommitted = state.draft = undefined;
+    this.#savepoints = [];
+    catchUp();
+  }
+
+  /** Whether SQLite has rolled back by itself, as after `INSERT OR ROLLBACK`. */
+  hasRolledBack() {
+    try {
+      this.script("BEGIN; ROLLBACK");
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  /** Runs a statement on the savepoint `name`, and returns the number of savepoints that remain. */
+  savepoint(/** @type {"savepoint" | "release" | "rollback-to"} */ kind, /** @type {string} */ name, /** @type {string} */ statement) {
+    this.run(statement);
+    if (kind === "savepoint") {
+      return this.#savepoints.push({ name, published: state.uncommitted?.length ?? 0, draft: state.draft && copy(state.draft) });
+    }
+    const position = this.#savepoints.findLastIndex((savepoint) => savepoint.name === name);
+    if (kind === "rollback-to") {
+      const { published, draft } = this.#savepoints[position];
+      state.uncommitted?.splice(published);
+      state.draft = draft && copy(draft);
+    }
+    this.#savepoints.splice(kind === "release" ? position : position + 1);
+    return this.#savepoints.length;
+  }
+}
+
+function copy(/** @type {import("./outbox.js").Tables} */ { sent, scheduled }) {
+  return { sent: [...sent], scheduled: [...scheduled] };
+}
+
+/**
+ * Gives an exception the kind that it has on a node. sql.js reports no error codes.
+ * @template T
+ * @param {() => T} work
+ */
+function classifying(work) {
+  try {
+    return work();
+  } catch (error) {
+    const message = error instanceof Error ? error.message : String(error);
+    if (message.includes("constraint failed")) throw failure("constraint", message);
+    throw failure(message.startsWith("no such table") ? "no-such-table" : "syntax", message);
+  }
+}
+
+/** Rewrites `$2` as `?2`. SQLite would number the former in the order of appearance. */
+function numbered(/** @type {string} */ statement, /** @type {number} */ count) {
+  const names = new Set();
+  let last = 0;
+  const text = statement.replace(TOKEN, (token, number, name) => {
+    if (number) last = Math.max(last, Number(number));
+    if (name === "?" || (name && !names.has(name))) last++;
+    names.add(name);
+    return number ? `?${number}` : token;
+  });
+  if (last !== count) throw new Error(`${count} values are given, but the statement has ${last} parameters`);
+  return text;
+}

@@ -1,0 +1,1 @@
+export { hash, verify } from "wattle:passwords/hashing@0.1.0";
