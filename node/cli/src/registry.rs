@@ -3,6 +3,7 @@
 mod access;
 mod address;
 mod cache;
+mod connection;
 mod error;
 mod https;
 mod oci;

@@ -1,5 +1,7 @@
 //! Components from OCI registries and HTTPS URLs.
 
+mod challenges;
+
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::io;
 
-use oci_client::errors::{DigestError, OciDistributionError, OciErrorCode};
 use wattle_contracts::artifact::MAX_ARTIFACT;
 
 use super::access::{CA_VARIABLE, INSECURE_VARIABLE};
@@ -42,50 +41,17 @@ pub(super) enum RegistryError {
     Excess(u64),
     #[error("the server's response is too large for an OCI registry; check the address")]
     ResponseTooLarge,
-    #[error("the request failed: {0}")]
-    Other(String),
+    #[error("{server} is unavailable ({said}); try again later")]
+    Unavailable { server: String, said: String },
+    #[error("{server} refused the request: {said}")]
+    Refused { server: String, said: String },
 }
 
 impl RegistryError {
-    /// Classifies an error of the registry at `host`.
-    pub(super) fn of_registry(error: OciDistributionError, host: &str) -> Self {
-        use OciDistributionError as Oci;
-        match &error {
-            Oci::RequestError(error) => Self::of_transport(error),
-            Oci::DigestError(error @ DigestError::VerificationError { .. }) => {
-                Self::of_transport(error)
-            }
-            Oci::AuthenticationFailure(_)
-            | Oci::UnauthorizedError { .. }
-            | Oci::ServerError { code: 401 | 403, .. } => Self::Denied(host.into()),
-            Oci::ServerError { code: 404, .. } => Self::NotFound,
-            Oci::ServerError { code, message, .. } => {
-                Self::Other(format!("status {code} {}", quoted(message)))
-            }
-            Oci::RegistryError { envelope, .. } => {
-                match envelope.errors.first().map(|one| &one.code) {
-                    Some(OciErrorCode::Denied | OciErrorCode::Unauthorized) => {
-                        Self::Denied(host.into())
-                    }
-                    Some(
-                        OciErrorCode::ManifestUnknown
-                        | OciErrorCode::NameUnknown
-                        | OciErrorCode::NotFound,
-                    ) => Self::NotFound,
-                    _ => Self::Other(quoted(&envelope.to_string())),
-                }
-            }
-            other => Self::Other(quoted(&other.to_string())),
-        }
-    }
-
     /// Classifies the error of a request or body by its causes.
     pub(super) fn of_transport(error: &(dyn Error + 'static)) -> Self {
         if error.downcast_ref().is_some_and(reqwest::Error::is_timeout) {
             return Self::Idle;
-        }
-        if let Some(DigestError::VerificationError { expected, actual }) = error.downcast_ref() {
-            return Self::Digest { expected: quoted(expected), actual: actual.clone() };
         }
         match error.downcast_ref() {
             Some(rustls::Error::InvalidCertificate(why)) => {

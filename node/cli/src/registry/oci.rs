@@ -3,27 +3,25 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use http::HeaderValue;
-use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, Config, ImageLayer};
-use oci_client::errors::OciDistributionError;
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use http::{Method, StatusCode};
+use oci_client::Reference;
+use oci_client::client::{Config, ImageLayer};
 use oci_client::manifest::{
     IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE,
     OCI_IMAGE_MEDIA_TYPE, OciDescriptor, OciImageIndex, OciImageManifest, OciManifest,
 };
-use oci_client::secrets::RegistryAuth;
-use oci_client::{Client, Reference, RegistryOperation};
+use reqwest::Url;
 use serde_json::json;
-use tokio::sync::OnceCell;
 use wattle_contracts::id::Digest;
-use wattle_node_api::USER_AGENT;
 use wattle_node_local::input::read_file;
 use wattle_runtime::InterfaceNames;
 
-use super::access;
 use super::cache::DownloadCache;
+use super::connection::{Connection, MAX_DOCUMENT, Operation, document, failed};
 use super::error::{RegistryError, quoted};
-use super::transfer::IDLE_TIMEOUT;
 
 const CONFIG_TYPE: &str = "application/vnd.wasm.config.v0+json";
 const LAYER_TYPE: &str = "application/wasm";
@@ -34,23 +32,20 @@ const MANIFEST_TYPES: &[&str] = &[
     IMAGE_MANIFEST_LIST_MEDIA_TYPE,
 ];
 
-/// Maximum size of an OCI manifest, in bytes.
-const MAX_MANIFEST: usize = 4 << 20;
-
 /// A tag or digest in a repository. The registry is contacted only for content that is not cached.
 pub(super) struct Repository {
     reference: Reference,
-    session: OnceCell<(Client, RegistryAuth)>,
+    connection: Option<Connection>,
 }
 
 impl Repository {
     pub(super) fn new(reference: Reference) -> Self {
-        Self { reference, session: OnceCell::new() }
+        Self { reference, connection: None }
     }
 
     /// Returns the component's file and the digest of its OCI manifest, which is `pinned` or else the tag's.
     pub(super) async fn pull(
-        self,
+        mut self,
         pinned: Option<Digest>,
         cache: &DownloadCache,
     ) -> Result<(PathBuf, Digest)> {
@@ -63,11 +58,11 @@ impl Repository {
         if let Some(file) = cache.get(digest) {
             return Ok((file, manifest_digest));
         }
-        let (client, _) = self.session(RegistryOperation::Pull).await?;
+        let connection = self.for_pulling().await?;
         // By digest alone: the layer's `urls` could name any host.
-        let body = client.pull_blob_stream(&self.reference, layer.digest.as_str()).await;
-        let body = body.map_err(|error| self.failed(error))?;
-        let body = body.map_err(|error| RegistryError::of_transport(&error)).boxed();
+        let url = connection.url(&format!("blobs/{digest}"))?;
+        let response = connection.send(Method::GET, url, |request| request).await?;
+        let body = response.bytes_stream().map_err(failed).boxed();
         Ok((cache.download(digest, u64::try_from(layer.size).ok(), body).await?, manifest_digest))
     }
 
@@ -88,38 +83,28 @@ impl Repository {
         let mut manifest = OciImageManifest::build(std::slice::from_ref(&layer), &config, None);
         manifest.media_type = Some(OCI_IMAGE_MEDIA_TYPE.into());
 
-        let (client, _) = self.session(RegistryOperation::Push).await?;
-        let failed = |error| self.failed(error);
-        for (blob, digest) in [(config.data, &manifest.config.digest), (layer.data, &digest)] {
-            if !client.blob_exists(&self.reference, digest).await.unwrap_or(false) {
-                client.push_blob(&self.reference, blob, digest).await.map_err(failed)?;
-            }
+        let mut connection = Connection::open(&self.reference, Operation::Push).await?;
+        for blob in [config.data, layer.data] {
+            push_blob(&mut connection, blob).await?;
         }
-        let manifest = serde_json::to_vec(&manifest)?;
-        let (digest, kind) =
-            (Digest::of(&manifest), HeaderValue::from_static(OCI_IMAGE_MEDIA_TYPE));
-        client.push_manifest_raw(&self.reference, manifest, kind).await.map_err(failed)?;
+        let manifest = Bytes::from(serde_json::to_vec(&manifest)?);
+        let digest = Digest::of(&manifest);
+        let url = connection.url(&format!("manifests/{}", self.tag()))?;
+        put(&mut connection, url, OCI_IMAGE_MEDIA_TYPE, manifest).await?;
         Ok(digest)
     }
 
     async fn manifest(
-        &self,
+        &mut self,
         pinned: Option<Digest>,
         cache: &DownloadCache,
     ) -> Result<(OciManifest, Digest)> {
-        let bytes = match pinned.and_then(|digest| cache.get(digest)) {
-            Some(file) => read_file(&file, MAX_MANIFEST)?.into(),
-            None => {
-                let (client, login) = self.session(RegistryOperation::Pull).await?;
-                let pinned = pinned.map(|one| self.reference.clone_with_digest(one.to_string()));
-                let reference = pinned.as_ref().unwrap_or(&self.reference);
-                let pulled = client.pull_manifest_raw(reference, login, MANIFEST_TYPES).await;
-                pulled.map_err(|error| self.failed(error))?.0
-            }
+        let (bytes, expected) = match pinned.and_then(|digest| cache.get(digest)) {
+            Some(file) => (read_file(&file, MAX_DOCUMENT)?.into(), pinned),
+            None => self.pull_manifest(pinned).await?,
         };
-        ensure!(bytes.len() <= MAX_MANIFEST, RegistryError::ResponseTooLarge);
         let digest = Digest::of(&bytes);
-        if let Some(expected) = pinned.filter(|pinned| *pinned != digest) {
+        if let Some(expected) = expected.filter(|expected| *expected != digest) {
             bail!(RegistryError::Digest {
                 expected: expected.to_string(),
                 actual: digest.to_string()
@@ -132,41 +117,60 @@ impl Repository {
         Ok((manifest, digest))
     }
 
-    /// Connects and logs in at the first call.
-    async fn session(&self, operation: RegistryOperation) -> Result<&(Client, RegistryAuth)> {
-        let connect = async {
-            let host = self.reference.registry().to_owned();
-            let client = client(&host, operation)?;
-            let login = tokio::task::spawn_blocking(move || access::credentials(&host)).await?;
-            let authorized = client.auth(&self.reference, &login, operation).await;
-            authorized.map_err(|error| self.failed(error))?;
-            anyhow::Ok((client, login))
-        };
-        self.session.get_or_try_init(|| connect).await
+    /// Returns the manifest, and the digest that it must have: the pinned one, or the one that the registry names.
+    async fn pull_manifest(&mut self, pinned: Option<Digest>) -> Result<(Bytes, Option<Digest>)> {
+        let name = pinned.map_or_else(|| self.tag().into(), |digest| digest.to_string());
+        let connection = self.for_pulling().await?;
+        let (url, types) =
+            (connection.url(&format!("manifests/{name}"))?, MANIFEST_TYPES.join(", "));
+        let response =
+            connection.send(Method::GET, url, |request| request.header(ACCEPT, &types)).await?;
+        let named = response.headers().get("docker-content-digest");
+        let named = named.and_then(|digest| digest.to_str().ok()?.parse().ok());
+        Ok((document(response).await?, pinned.or(named)))
     }
 
-    fn failed(&self, error: OciDistributionError) -> RegistryError {
-        RegistryError::of_registry(error, self.reference.registry())
+    /// Connects at the first call.
+    async fn for_pulling(&mut self) -> Result<&mut Connection> {
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Connection::open(&self.reference, Operation::Pull).await?,
+        };
+        Ok(self.connection.insert(connection))
+    }
+
+    fn tag(&self) -> &str {
+        self.reference.tag().unwrap_or("latest")
     }
 }
 
-fn client(host: &str, operation: RegistryOperation) -> Result<Client> {
-    // `oci-client` also builds a default client, and panics if that fails.
-    reqwest::Client::builder().build().context(
-        "can't set up TLS; install the package ca-certificates, or name a CA's file in $SSL_CERT_FILE",
-    )?;
-    let certificate = |data| Certificate { encoding: CertificateEncoding::Der, data };
-    let config = ClientConfig {
-        protocol: access::protocol(),
-        extra_root_certificates: access::authorities(host)?.into_iter().map(certificate).collect(),
-        connect_timeout: Some(IDLE_TIMEOUT),
-        // This timeout also runs while a request's body is being sent.
-        read_timeout: matches!(operation, RegistryOperation::Pull).then_some(IDLE_TIMEOUT),
-        use_monolithic_push: true,
-        user_agent: USER_AGENT,
-        ..ClientConfig::default()
-    };
-    Client::try_from(config).context("can't set up TLS")
+/// Uploads a blob, unless the registry has it.
+async fn push_blob(connection: &mut Connection, blob: Bytes) -> Result<()> {
+    let digest = Digest::of(&blob).to_string();
+    let url = connection.url(&format!("blobs/{digest}"))?;
+    if connection.send(Method::HEAD, url, |request| request).await.is_ok() {
+        return Ok(());
+    }
+    let url = connection.url("blobs/uploads/")?;
+    let begun =
+        connection.send(Method::POST, url, |request| request.header(CONTENT_LENGTH, 0)).await?;
+    let location = begun.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+    let url = location.and_then(|location| begun.url().join(location).ok());
+    let mut url = url.context("the response names no URL for the upload; check the address")?;
+    url.query_pairs_mut().append_pair("digest", &digest);
+    put(connection, url, "application/octet-stream", blob).await
+}
+
+async fn put(connection: &mut Connection, url: Url, kind: &str, body: Bytes) -> Result<()> {
+    let response = connection
+        .send(Method::PUT, url, |request| request.header(CONTENT_TYPE, kind).body(body.clone()))
+        .await?;
+    let status = response.status();
+    ensure!(
+        status == StatusCode::CREATED,
+        "the server responded to an upload with {status}, unlike an OCI registry; check the address"
+    );
+    Ok(())
 }
 
 /// The digest of the one manifest in an index that is for WebAssembly, or for no platform.

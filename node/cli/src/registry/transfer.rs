@@ -1,13 +1,12 @@
-//! Runs a download or upload within limits on time and memory.
+//! Runs a download or upload within a time limit.
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use wattle_contracts::redact::redact;
 use wattle_node_local::input::variable;
-use wattle_node_local::system::resident_memory;
 
-use super::error::RegistryError;
 use crate::units::{SECONDS, duration};
 
 /// Timeout of a connection attempt, and of a download that receives nothing.
@@ -19,13 +18,6 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// Overrides [`TIMEOUT`].
 const TIMEOUT_VARIABLE: &str = "WATTLE_REGISTRY_TIMEOUT";
 
-/// Maximum growth of the process during a transfer, in bytes. Components are streamed to disk, but `oci-client`
-/// buffers manifests, tokens and error responses of any size, and has no setting for that.
-const MAX_GROWTH: u64 = 128 << 20;
-
-/// Interval between two checks of the limits.
-const CHECK_INTERVAL: Duration = Duration::from_millis(5);
-
 /// Interval between two reports of a slow transfer.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -35,15 +27,18 @@ pub(super) fn run<T: Send>(
     work: impl AsyncFnOnce() -> Result<T> + Send,
 ) -> Result<T> {
     let timeout = timeout()?;
-    // `oci-client` takes no TLS configuration. This fails only if a provider is installed already.
+    // `reqwest` uses the provider of the process. This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let transfer = move || {
-        // With one thread, nothing is received while the checks wait for the processor.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let outcome = runtime.block_on(async {
             tokio::select! {
                 outcome = work() => outcome,
-                error = exceeded_limit(address, timeout) => Err(error),
+                () = tokio::time::sleep(timeout) => Err(anyhow!(
+                    "the transfer did not finish within {}; on a slow line, raise ${TIMEOUT_VARIABLE}",
+                    humantime::format_duration(timeout)
+                )),
+                never = report_progress(address) => match never {},
             }
         });
         // Don't wait for a name lookup or a credential helper.
@@ -65,26 +60,10 @@ fn timeout() -> Result<Duration> {
         .with_context(|| format!("${TIMEOUT_VARIABLE} is invalid"))
 }
 
-/// Waits until the transfer exceeds a limit.
-async fn exceeded_limit(address: &str, timeout: Duration) -> anyhow::Error {
-    let (begun, max_memory) = (Instant::now(), resident_memory() + MAX_GROWTH);
-    let mut reported = begun;
-    while begun.elapsed() < timeout {
-        if resident_memory() > max_memory {
-            return RegistryError::ResponseTooLarge.into();
-        }
-        if reported.elapsed() >= NOTICE_INTERVAL {
-            reported = Instant::now();
-            eprintln!(
-                "wattle: transferring {} for {} s",
-                redact(address),
-                begun.elapsed().as_secs()
-            );
-        }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+async fn report_progress(address: &str) -> Infallible {
+    let begun = Instant::now();
+    loop {
+        tokio::time::sleep(NOTICE_INTERVAL).await;
+        eprintln!("wattle: transferring {} for {} s", redact(address), begun.elapsed().as_secs());
     }
-    let timeout = humantime::format_duration(timeout);
-    anyhow!(
-        "the transfer did not finish within {timeout}; on a slow line, raise ${TIMEOUT_VARIABLE}"
-    )
 }
