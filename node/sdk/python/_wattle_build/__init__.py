@@ -39,7 +39,7 @@ def load(name: str) -> ModuleType:
     with seeds.renewed_in_each_instance():
         main = _import(name)
     # A module that implements an exported resource is named after its interface, and is imported after this one.
-    exports = [file.removesuffix(".py") for file in os.listdir("/world/wit_world/exports")]
+    exports = [os.path.basename(file).removesuffix(".py") for file in contents.below("/world/wit_world/exports")]
     sources = Sources(_PROJECT, [name, *exports])
     _preload([*_PRELOADED, *sources.standard_imports()])
 
