@@ -15,6 +15,7 @@ mod latency;
 mod messages;
 mod outcomes;
 mod producer;
+mod service;
 mod session;
 mod shared;
 mod sql;
@@ -41,6 +42,7 @@ use self::http::{Handler, SpinRoutes};
 use self::instances::{Instances, Seat};
 pub use self::latency::LatencyHistogram;
 pub use self::outcomes::{HandlerCalls, work_of_request};
+pub use self::service::{Service, ServiceConnections, ServiceEnd};
 pub(crate) use self::shared::Shared;
 pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};
@@ -134,7 +136,9 @@ impl Actor {
 
     /// Whether nodes of version 0.2 can't run it, because they lack one of its adapters or refuse one of its imports.
     pub fn needs_release_0_3(&self) -> bool {
-        self.component.adapters().need_release_0_3() || !self.unsupported.is_empty()
+        self.component.adapters().need_release_0_3()
+            || !self.unsupported.is_empty()
+            || self.component.imports().iter().any(|import| import.is_candidate())
     }
 
     /// The limits of its calls.

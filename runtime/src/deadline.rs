@@ -1,12 +1,16 @@
 //! Call deadlines. The deadline of an HTTP request is extended while its bodies make progress.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
+
+/// The longest wait for an outgoing gRPC call whose server has not responded yet, or while the component's own client
+/// may be gone.
+pub(crate) const MAX_QUIET: Duration = Duration::from_secs(600);
 
 /// The deadline of a call.
 #[derive(Debug, Clone)]
@@ -14,6 +18,8 @@ pub(crate) enum Deadline {
     Fixed(Instant),
     /// The deadline of an HTTP request.
     Moving(Arc<MovingDeadline>),
+    /// A service has none. Each call that it makes gets this much time.
+    EachCall(Duration),
 }
 
 impl Deadline {
@@ -21,26 +27,73 @@ impl Deadline {
         match self {
             Self::Fixed(at) => *at,
             Self::Moving(deadline) => deadline.at(),
+            Self::EachCall(time) => Instant::now() + *time,
+        }
+    }
+
+    pub(crate) fn moving(&self) -> Option<&Arc<MovingDeadline>> {
+        match self {
+            Self::Fixed(_) | Self::EachCall(_) => None,
+            Self::Moving(deadline) => Some(deadline),
         }
     }
 
     /// Runs `work` until the deadline.
     pub(crate) async fn limit<T>(&self, work: impl Future<Output = T>) -> Result<T, Elapsed> {
         match self {
-            Self::Fixed(at) => timeout_at(*at, work).await,
+            Self::Fixed(_) | Self::EachCall(_) => timeout_at(self.at(), work).await,
             Self::Moving(deadline) => deadline.limit(work).await,
         }
     }
 }
 
 /// An idle timeout: whenever part of a body is transferred, the deadline is reset to the request's
-/// initial time limit.
+/// initial time limit. It also moves while a component waits on a gRPC stream, which may be quiet for hours.
 #[derive(Debug)]
 pub struct MovingDeadline {
-    at: Mutex<Instant>,
+    progress: Mutex<Progress>,
     patience: Duration,
     /// The deadline is never extended beyond this.
     latest: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    deadline: Instant,
+    /// When part of a body was last transferred.
+    moved: Instant,
+    client: Client,
+    component: Activity,
+    /// The number of the component's outgoing gRPC calls.
+    outgoing: usize,
+}
+
+/// The reader of a request's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Client {
+    /// The response has not begun, or was dropped.
+    None,
+    /// It may have left unnoticed, since HTTP/1 only shows that at the next write.
+    Unwatched,
+    /// A gRPC client. The gateway pings it, and drops the response when it is gone.
+    Watched,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Activity {
+    Running,
+    /// It has given way to other tasks in the middle of a computation.
+    Preempted,
+    Waiting,
+}
+
+/// An outgoing gRPC call, until it is dropped.
+pub(crate) struct OutgoingStream(Arc<MovingDeadline>);
+
+impl Drop for OutgoingStream {
+    fn drop(&mut self) {
+        self.0.progress().outgoing -= 1;
+    }
 }
 
 impl MovingDeadline {
@@ -48,7 +101,9 @@ impl MovingDeadline {
     pub(crate) fn new(at: Instant, longest: Option<Duration>) -> Self {
         let now = Instant::now();
         let latest = longest.and_then(|longest| now.checked_add(longest));
-        Self { at: Mutex::new(at), patience: at.saturating_duration_since(now), latest }
+        let (client, component) = (Client::None, Activity::Running);
+        let progress = Progress { deadline: at, moved: now, client, component, outgoing: 0 };
+        Self { progress: Mutex::new(progress), patience: at.saturating_duration_since(now), latest }
     }
 
     /// Creates an idle timeout of `patience`, with no limit on the total time.
@@ -58,15 +113,50 @@ impl MovingDeadline {
 
     /// The deadline if there is no further progress.
     pub fn at(&self) -> Instant {
-        *self.at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress().deadline
     }
 
     /// Extends the deadline after part of a body was transferred.
     pub fn put_off(&self) {
-        let Some(next) = Instant::now().checked_add(self.patience) else { return };
-        let next = self.latest.map_or(next, |latest| next.min(latest));
-        let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
-        *at = next.max(*at);
+        let mut progress = self.progress();
+        progress.moved = self.extend(&mut progress);
+    }
+
+    pub(crate) fn set_client(&self, client: Client) {
+        self.progress().client = client;
+    }
+
+    /// Whether the response has begun, and is still being read.
+    pub(crate) fn has_client(&self) -> bool {
+        self.progress().client != Client::None
+    }
+
+    pub(crate) fn outgoing_stream(self: &Arc<Self>) -> OutgoingStream {
+        self.progress().outgoing += 1;
+        OutgoingStream(Arc::clone(self))
+    }
+
+    /// Notes that the component's next pause is not a wait, so that an endless loop still times out.
+    pub(crate) fn preempt(&self) {
+        self.progress().component = Activity::Preempted;
+    }
+
+    /// Like [`MovingDeadline::limit`], for the future that runs the component.
+    pub(crate) async fn limit_component<T>(
+        &self,
+        component: impl Future<Output = T>,
+    ) -> Result<T, Elapsed> {
+        let mut component = pin!(component);
+        self.limit(poll_fn(|context| {
+            self.progress().component = Activity::Running;
+            let polled = component.as_mut().poll(context);
+            let mut progress = self.progress();
+            if progress.component == Activity::Running {
+                progress.component = Activity::Waiting;
+            }
+            polled
+        }))
+        .await
     }
 
     /// Runs `work` until the deadline, following its extensions.
@@ -79,6 +169,30 @@ impl MovingDeadline {
                 outcome => return outcome,
             }
         }
+    }
+
+    /// The state, with the deadline moved if the component has been waiting on a gRPC stream until now.
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let may_wait = match progress.client {
+            Client::None => false,
+            Client::Unwatched => progress.outgoing > 0 && progress.moved.elapsed() < MAX_QUIET,
+            Client::Watched => true,
+        };
+        if may_wait && progress.component == Activity::Waiting {
+            self.extend(&mut progress);
+        }
+        progress
+    }
+
+    /// Restarts the timeout, and returns the current time.
+    fn extend(&self, progress: &mut Progress) -> Instant {
+        let now = Instant::now();
+        if let Some(next) = now.checked_add(self.patience) {
+            let next = self.latest.map_or(next, |latest| next.min(latest));
+            progress.deadline = next.max(progress.deadline);
+        }
+        now
     }
 }
 
@@ -108,5 +222,44 @@ mod tests {
         assert_eq!(lasts(None).await, 23);
         assert_eq!(lasts(Some(10 * SECOND)).await, 10);
         assert_eq!(lasts(Some(SECOND)).await, 3);
+    }
+
+    /// The seconds until a component times out that only waits, with a client that leaves after an hour.
+    async fn waits(client: Client, calls_out: bool, longest: Option<Duration>) -> u64 {
+        let begun = Instant::now();
+        let deadline = Arc::new(MovingDeadline::new(begun + 30 * SECOND, longest));
+        deadline.set_client(client);
+        let _stream = calls_out.then(|| deadline.outgoing_stream());
+        let leaves = async {
+            tokio::time::sleep(3601 * SECOND).await;
+            deadline.set_client(Client::None);
+            std::future::pending().await
+        };
+        tokio::select! {
+            outcome = deadline.limit_component(std::future::pending::<()>()) => outcome.unwrap_err(),
+            never = leaves => never,
+        };
+        begun.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_grpc_stream_lasts_until_its_client_leaves_or_its_time_limit() {
+        assert_eq!(waits(Client::Watched, false, None).await, 3631);
+        assert_eq!(waits(Client::Watched, true, Some(100 * SECOND)).await, 100);
+        assert_eq!(waits(Client::Unwatched, true, None).await, 600);
+        assert_eq!(waits(Client::Unwatched, false, None).await, 30);
+        assert_eq!(waits(Client::None, true, None).await, 30);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_endless_loop_times_out_in_a_grpc_stream_too() {
+        let (begun, deadline) = (Instant::now(), MovingDeadline::after(30 * SECOND));
+        deadline.set_client(Client::Watched);
+        let spins = poll_fn(|_| {
+            deadline.preempt();
+            std::task::Poll::<()>::Pending
+        });
+        deadline.limit_component(spins).await.unwrap_err();
+        assert_eq!(begun.elapsed(), 30 * SECOND);
     }
 }

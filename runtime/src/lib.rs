@@ -26,7 +26,8 @@ pub mod value;
 
 pub use actor::{
     Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, FailedCall,
-    HandlerCalls, LatencyHistogram, Measures, work_of_request,
+    HandlerCalls, LatencyHistogram, Measures, Service, ServiceConnections, ServiceEnd,
+    work_of_request,
 };
 pub use adapters::Adapter;
 pub use bind::{BindError, UnsupportedImport};

@@ -18,7 +18,7 @@ use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 use crate::host::delivery::CurrentMessage;
-use crate::host::sockets::InstanceSockets;
+use crate::host::sockets::{InstanceSockets, OpenSockets};
 use crate::host::sql::CallTransactions;
 use crate::host::{CommandOutput, CurrentTrace};
 use crate::host_services::{CallContext, OutageWatch, ReplySlot};
@@ -41,6 +41,8 @@ pub(crate) struct ActiveCall {
     outage: Option<OutageWatch>,
     outbound_left: u32,
     begun: Instant,
+    /// For a service: the second of the actor's clock in which its budgets were last renewed.
+    renewed: Option<u64>,
     /// The number of host function calls.
     host_calls: u64,
     /// Cloned by each outstanding HTTP request and object transfer.
@@ -65,6 +67,7 @@ impl ActiveCall {
             outage,
             outbound_left: actor.limits.outbound,
             begun,
+            renewed: None,
             host_calls: 0,
             outstanding: Arc::default(),
             reply: None,
@@ -90,15 +93,27 @@ impl ActiveCall {
     }
 
     fn count_outbound(&mut self) -> Result<CallContext, CallError> {
+        self.renew_budgets();
         let Some(left) = self.outbound_left.checked_sub(1) else {
+            let unit = if self.renewed.is_some() { "second" } else { "call" };
             let message = format!(
-                "{} exceeded its limit of {} outbound calls per call",
+                "{} exceeded its limit of {} outbound calls per {unit}",
                 self.actor.id, self.actor.limits.outbound
             );
             return Err(CallError::new(ErrorKind::Trapped, message));
         };
         self.outbound_left = left;
         Ok(self.context())
+    }
+
+    /// Gives a service the budgets of a new call, once in each second.
+    fn renew_budgets(&mut self) {
+        let Some(renewed) = &mut self.renewed else { return };
+        let second = self.actor.now().as_secs();
+        if std::mem::replace(renewed, second) != second {
+            self.outbound_left = self.actor.limits.outbound;
+            (self.begun, self.host_calls) = (Instant::now(), 0);
+        }
     }
 
     /// The context of the calls that it makes.
@@ -137,6 +152,8 @@ pub(crate) struct State {
     http: WasiHttpCtx,
     /// Created when the instance first uses `wasi:sockets`.
     pub(crate) network: Option<Box<InstanceSockets>>,
+    /// Created with its first socket, unless it is a service.
+    pub(crate) open_sockets: Option<OpenSockets>,
     memory_left: usize,
     elements_left: usize,
     /// Whether a memory allocation was denied, which may explain a later trap.
@@ -160,6 +177,7 @@ impl State {
             table,
             wasi: None,
             network: None,
+            open_sockets: None,
             current_trace: None,
             http,
             call,
@@ -189,6 +207,19 @@ impl State {
     /// the arguments.
     pub(crate) fn run_as(&mut self, command: Command, output: &CommandOutput) {
         self.wasi = Some(context::for_command(&self.call.actor, command, output));
+    }
+
+    /// Sets the instance up as a service, which lists its sockets in `sockets`. Call this before instantiation.
+    pub(crate) fn run_as_service(&mut self, sockets: OpenSockets) {
+        self.wasi = Some(context::for_service(&self.call.actor));
+        self.open_sockets = Some(sockets);
+        self.call.deadline = Deadline::EachCall(self.call.actor.limits.time);
+        self.call.renewed = Some(0);
+    }
+
+    /// See [`ActiveCall::renew_budgets`].
+    pub(crate) fn renew_budgets(&mut self) {
+        self.call.renew_budgets();
     }
 
     /// Releases the finished call's outage watch, so that it can be reused, and rolls back what `BEGIN` has left open.
@@ -221,6 +252,11 @@ impl State {
     /// The deadline of the call.
     pub(crate) fn deadline(&self) -> Instant {
         self.call.deadline.at()
+    }
+
+    /// See [`MovingDeadline::preempt`].
+    pub(crate) fn preempt(&self) {
+        self.call.deadline.moving().inspect(|deadline| deadline.preempt());
     }
 
     /// Replaces the call's deadline with a moving one.

@@ -27,6 +27,7 @@ mod replicas;
 mod requests;
 mod scheduler;
 mod serve;
+mod services;
 mod settings;
 mod shutdown;
 mod stores;

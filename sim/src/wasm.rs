@@ -60,6 +60,8 @@ pub(crate) enum Input {
     Instantiate,
     /// The same, at a start without an update. That proves nothing in a rehearsal.
     Start,
+    /// The long call of a service.
+    Service,
 }
 
 /// The output of a call. Empty if the callee is a stub.

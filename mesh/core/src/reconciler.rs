@@ -3,13 +3,14 @@
 //!
 //! The driver calls [`Reconciler::reconcile`] after every change and at
 //! [`Reconciler::next_deadline`], executes the returned actions in order, and reports the end of
-//! each start. A replica serves until its replacement is ready.
+//! each start and each service. A replica serves until its replacement is ready.
 //!
 //! Bounds: one start, one start of the previous version and one failure for each assigned component.
 
 mod announcement;
 mod load;
 mod replicas;
+mod services;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -30,6 +31,8 @@ use crate::time::Time;
 pub use announcement::NodeHoldings;
 pub use load::{LOAD_CHECK_INTERVAL, LoadReporter, LoadSnapshot, MEASURE_INTERVAL};
 pub use replicas::{ReconcileAction, ReplicaStatus, ReplicaTable};
+pub use services::SERVICE_START_TIME;
+use services::Services;
 pub use updates::{RolloutInputs, placed_on_trial};
 
 /// Delay after the first failure of a start. It is short because an artifact may be on its way.
@@ -85,6 +88,8 @@ pub struct ReconcileInputs<'a> {
     pub has_replaced_values: &'a dyn Fn(&ComponentId) -> bool,
     /// The reason why a declaration may not run on this node, if there is one.
     pub refusal: &'a dyn Fn(&ComponentId, &ComponentSpec) -> Option<String>,
+    /// Whether this node is the only member of the mesh.
+    pub is_only_member: &'a dyn Fn() -> bool,
 }
 
 /// Decides which replicas one node starts, serves and stops.
@@ -97,6 +102,7 @@ pub struct Reconciler {
     /// The failed starts, each with the time of its retry. The mesh may change every second, and a
     /// failing component must not be fetched that often.
     failed: BTreeMap<ComponentId, (StartRequest, Time)>,
+    services: Services,
     announced: Option<Runs>,
     /// The time at which an announcement that was not published is retried.
     announce_again: Option<Time>,
@@ -121,6 +127,14 @@ impl Reconciler {
             if is_failing && !inputs.replicas.serving.contains_key(id) {
                 self.ensure_fallback(inputs, id, &mut out);
             }
+        }
+        if !self.services.is_empty() {
+            let mut replicas = inputs.replicas.clone();
+            out.iter().for_each(|action| replicas.apply(action));
+            let owns_status = |id: &ComponentId| {
+                is_assigned(id) && !self.starting.contains_key(id) && !self.failed.contains_key(id)
+            };
+            self.services.step(now, inputs, &replicas, owns_status, &mut out);
         }
         out
     }
@@ -152,7 +166,10 @@ impl Reconciler {
                 if let Some(update) = request.update() {
                     out.push(ReconcileAction::Passed { id: id.clone(), update: update.into() });
                 }
-                out.push(ReconcileAction::Serve { id, spec: request.spec });
+                let is_update = request.update().is_some();
+                let status = self.services.handle_served(&id, &request.spec, is_update);
+                out.push(ReconcileAction::Serve { id: id.clone(), spec: request.spec });
+                out.extend(status.map(|status| ReconcileAction::SetStatus(id, status)));
             }
             StartOutcome::Failed(why) => {
                 let (digest, status) = (request.spec.digest, ReplicaStatus::Failed(why.clone()));
@@ -164,6 +181,34 @@ impl Reconciler {
                 };
                 self.failed.insert(id, (request, now.plus(delay)));
             }
+        }
+        out.push(ReconcileAction::CheckUpdates);
+        out
+    }
+
+    /// Handles the end of a [`ReconcileAction::RunService`] that the driver has not stopped. Any end is a failure. If
+    /// it repeats, the replica is stopped, and retried like a failed start.
+    pub fn handle_service_ended(
+        &mut self,
+        now: Time,
+        desired: &DesiredState,
+        id: ComponentId,
+        why: String,
+    ) -> Vec<ReconcileAction> {
+        let Some(service) = self.services.handle_ended(now, &id, why) else { return Vec::new() };
+        let (digest, why) = (service.spec.digest, service.failure());
+        let mut out =
+            vec![ReconcileAction::ReportFailure { id: id.clone(), digest, why: why.clone() }];
+
+        // While its replacement starts or fails, the status is that one's.
+        let is_replaced = self.starting.contains_key(&id) || self.failed.contains_key(&id);
+        let request = StartRequest::of(desired, &id)
+            .filter(|next| !is_replaced && next.spec == service.spec && next.update().is_none());
+        let Some(request) = request else { return out };
+        out.push(ReconcileAction::SetStatus(id.clone(), ReplicaStatus::Failed(why)));
+        if service.keeps_failing() {
+            self.failed.insert(id.clone(), (request, now.plus(service.restart_delay())));
+            out.push(ReconcileAction::Stop(id));
         }
         out.push(ReconcileAction::CheckUpdates);
         out
@@ -186,6 +231,7 @@ impl Reconciler {
             return Vec::new();
         };
         let status = ReconcileAction::SetStatus(id.clone(), status.clone());
+        self.services.handle_served(&id, &spec, false);
         vec![ReconcileAction::Serve { id, spec }, status]
     }
 
@@ -210,7 +256,7 @@ impl Reconciler {
         // A retry in progress needs no deadline: its end triggers a reconciliation.
         let waiting = self.failed.iter().filter(|(id, _)| !self.starting.contains_key(id));
         let retries = waiting.map(|(_, (_, at))| *at).chain(self.announce_again);
-        retries.chain(self.assignments.next_update(now)).min()
+        retries.chain(self.services.next_deadline()).chain(self.assignments.next_update(now)).min()
     }
 
     /// This node's assignments, given the reports of the others.
@@ -290,6 +336,10 @@ impl Reconciler {
         let retry_at = self.failed.get(id).filter(|(failed, _)| *failed == request);
         if retry_at.is_some_and(|(_, at)| now < *at) {
             return replicas.failure(id).is_some();
+        }
+        if retry_at.is_some() && self.services.has_substitute(now, inputs, id) {
+            self.failed.insert(id.clone(), (request, now.plus(START_RETRY_DELAY)));
+            return true;
         }
         let failure = retry_at.and(replicas.failure(id));
         let status =

@@ -5,6 +5,7 @@ mod isolated;
 mod migrations;
 mod optimizer;
 mod probe;
+mod services;
 mod start;
 mod start_checks;
 mod statements;
@@ -36,6 +37,7 @@ use wattle_node_base::updates::Updates;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::KnownDamage;
 
+use self::services::ServiceThreads;
 pub(crate) use self::start::Starter;
 use self::start::{Start, StartError, Started};
 pub(crate) use self::start_checks::StartChecker;
@@ -95,6 +97,10 @@ pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
                     scheduler.started(started);
                     break;
                 }
+                Some((id, why)) = scheduler.services.next_end() => {
+                    scheduler.service_ended(id, why);
+                    break;
+                }
                 _ = load.tick() => scheduler.announce_load(),
                 _ = measure.tick(), if scales => scheduler.measure_load(),
                 _ = prune.tick() => {
@@ -126,6 +132,7 @@ pub(crate) struct Scheduler {
     reconciler: Reconciler,
     withdrawn: WithdrawnCode,
     load: LoadReporter,
+    services: ServiceThreads,
     tasks: JoinSet<Start>,
     /// The latest task of each component that starts its current declaration.
     starts: BTreeMap<ComponentId, AbortHandle>,
@@ -152,7 +159,9 @@ impl Scheduler {
         audit: Arc<Audit>,
         mesh: Mesh,
     ) -> Self {
+        let host_services = starter.host_services().clone();
         Self {
+            services: ServiceThreads::new(Arc::clone(&state), host_services, executor.work()),
             state,
             refresher,
             policy,
@@ -192,6 +201,8 @@ impl Scheduler {
         let actions = self.decide(&desired);
         self.executor.retain(|id| desired.target(id).is_ok());
         self.perform(actions, None);
+        // Not by action, since the publisher policy stops components too.
+        self.services.retain(|id| self.running.actor(id).is_some());
         self.announce_runs(&desired);
     }
 
@@ -210,6 +221,7 @@ impl Scheduler {
             refusal: &|id, spec| {
                 self.policy.may_run_as(desired, id, spec).err().map(|why| why.to_string())
             },
+            is_only_member: &|| self.state.is_only_member(),
         };
         let actions = self.reconciler.reconcile(now, &inputs);
         let numbers = self.reconciler.scaling().numbers();
@@ -246,6 +258,12 @@ impl Scheduler {
         self.perform(actions, started);
     }
 
+    fn service_ended(&mut self, id: ComponentId, why: String) {
+        let (now, desired) = (self.state.now(), self.state.desired());
+        let actions = self.reconciler.handle_service_ended(now, &desired, id, why);
+        self.perform(actions, None);
+    }
+
     /// The result of a task that has panicked. A cancelled task is in neither table, and has no result.
     fn handle_panic(&mut self, error: &JoinError) -> Option<Start> {
         for (id, _) in self.fallbacks.extract_if(.., |_, task| task.id() == error.id()) {
@@ -272,8 +290,14 @@ impl Scheduler {
                 ReconcileAction::Cancel(id) => abort(starts, &id),
                 ReconcileAction::CancelFallback(id) => abort(fallbacks, &id),
                 ReconcileAction::Serve { id, spec } => {
+                    self.services.stop(&id);
                     if let Some(started) = started.take() {
                         started.serve(starter, &id, spec);
+                    }
+                }
+                ReconcileAction::RunService(id) => {
+                    if let Some(actor) = self.running.actor(&id) {
+                        self.services.run(actor);
                     }
                 }
                 ReconcileAction::Stop(id) => {

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
+use wasmtime::component::ComponentExportIndex;
 use wasmtime_wasi::I32Exit;
 use wattle_contracts::call::{CallError, ErrorKind};
 
-use super::Actor;
+use super::instances::{Instances, Seat};
+use super::{Actor, Export};
 use crate::host::{CommandEvents, CommandOutput};
 use crate::host_services::CallContext;
 
@@ -44,15 +46,7 @@ impl Actor {
         context: CallContext,
         command: Command,
     ) -> Result<CommandEvents, CallError> {
-        let export = self.exports.command().ok_or_else(|| {
-            let message = format!(
-                "{} is not a command-line component: it does not export wasi:cli/run; it has {}, \
-                 which you can call with `wattle app call`",
-                self.id(),
-                self.exports
-            );
-            CallError::new(ErrorKind::NotLinked, message)
-        })?;
+        let export = self.program()?;
         let (index, name, trace) = (export.index, export.name.clone(), context.trace);
         let in_flight = self.shared.enter()?;
         let begun = Instant::now();
@@ -64,24 +58,12 @@ impl Actor {
         self.component.engine().spawn_background(async move {
             // Drop the instance first, so that a free concurrency slot implies a free instance.
             let (_in_flight, mut seat) = (in_flight, seat);
-            let called = async {
-                let instance = seat.instance(instances.pre()).await?;
-                let run =
-                    instance.get_typed_func::<(), (Result<(), ()>,)>(&mut seat.store, index)?;
-                run.call_async(&mut seat.store, ()).await
-            };
-            let called = tokio::select! {
+            let called = run_program(&mut seat, &instances, (index, &name));
+            let outcome = tokio::select! {
                 called = timeout_at(deadline, called) => called,
                 () = output.closed() => return,
             };
-            let outcome = match called {
-                Ok(Ok((returned,))) => Ok(u8::from(returned.is_err())),
-                Ok(Err(error)) => match error.downcast_ref() {
-                    Some(I32Exit(status)) => Ok(u8::try_from(*status).unwrap_or(1)),
-                    None => Err(seat.failure(&name, &error)),
-                },
-                Err(_) => Err(shared.deadline_error()),
-            };
+            let outcome = outcome.unwrap_or_else(|_| Err(shared.deadline_error()));
             output.end(outcome.map_err(|error| match error.kind {
                 ErrorKind::Deadline if Instant::now() >= deadline => {
                     let micros = (deadline - begun).as_micros();
@@ -98,5 +80,38 @@ impl Actor {
             }));
         });
         Ok(events)
+    }
+
+    /// Its export `wasi:cli/run`.
+    pub(super) fn program(&self) -> Result<&Export, CallError> {
+        self.exports.command().ok_or_else(|| {
+            let message = format!(
+                "{} is not a command-line component: it does not export wasi:cli/run; it has {}, \
+                 which you can call with `wattle app call`",
+                self.id(),
+                self.exports
+            );
+            CallError::new(ErrorKind::NotLinked, message)
+        })
+    }
+}
+
+/// Calls a program's `run`, given by its index and name, and returns the exit status.
+pub(super) async fn run_program(
+    seat: &mut Seat,
+    instances: &Instances,
+    (index, name): (ComponentExportIndex, &str),
+) -> Result<u8, CallError> {
+    let called = async {
+        let instance = seat.instance(instances.pre()).await?;
+        let run = instance.get_typed_func::<(), (Result<(), ()>,)>(&mut seat.store, index)?;
+        run.call_async(&mut seat.store, ()).await
+    };
+    match called.await {
+        Ok((returned,)) => Ok(u8::from(returned.is_err())),
+        Err(error) => match error.downcast_ref() {
+            Some(I32Exit(status)) => Ok(u8::try_from(*status).unwrap_or(1)),
+            None => Err(seat.failure(name, &error)),
+        },
     }
 }

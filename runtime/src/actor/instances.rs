@@ -51,7 +51,7 @@ pub(super) struct Seat {
     instance: Option<Instance>,
     calls_left: u32,
     /// Set while a call is running.
-    ticking: Option<Ticking>,
+    pub(super) ticking: Option<Ticking>,
 }
 
 impl Instances {
@@ -118,6 +118,7 @@ impl Instances {
             if let Some(flood) = state.flood() {
                 return Err(flood.into());
             }
+            state.preempt();
             Ok(UpdateDeadline::YieldCustom(1, Box::pin(tokio::task::yield_now())))
         });
         let (calls_left, ticking) = (shared.limits.reuse, self.engine.tick_on());

@@ -72,7 +72,7 @@ impl Shared {
     }
 
     /// The time on a monotonic clock, which is virtual in a rehearsal.
-    pub(super) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         match self.host_services.clock_and_random() {
             Some(rehearsed) => Duration::from_nanos(rehearsed.monotonic()),
             None => self.lines.since.elapsed(),

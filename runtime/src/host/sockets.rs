@@ -27,9 +27,12 @@ pub(crate) struct InstanceSockets {
     network: Arc<dyn Network>,
     /// The TCP sockets by their index in the resource table.
     by_handle: BTreeMap<u32, Weak<dyn SocketGuard>>,
-    /// The TCP sockets, including those that only their streams keep open.
-    open: Vec<Weak<dyn SocketGuard>>,
 }
+
+/// The sockets of one instance, including those that only their streams keep open. A clone can check them while the
+/// instance runs.
+#[derive(Clone, Default)]
+pub(crate) struct OpenSockets(Arc<Mutex<Vec<Weak<NetworkGuard>>>>);
 
 /// The address check of one socket.
 struct NetworkGuard {
@@ -83,12 +86,30 @@ impl NetworkGuard {
     }
 }
 
+impl OpenSockets {
+    /// The peer of a TCP connection that is no longer granted, if there is one.
+    pub(crate) fn revoked_peer(&self) -> Option<SocketAddr> {
+        self.guards().iter().filter_map(Weak::upgrade).find_map(|guard| {
+            let (peer, _) = guard.tcp_peer()?;
+            (!guard.network.grants(SocketProtocol::Tcp, peer)).then_some(peer)
+        })
+    }
+
+    fn add(&self, guard: &Arc<NetworkGuard>) {
+        let mut guards = self.guards();
+        guards.retain(|open| open.strong_count() > 0);
+        guards.push(Arc::downgrade(guard));
+    }
+
+    fn guards(&self) -> MutexGuard<'_, Vec<Weak<NetworkGuard>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl State {
     /// Whether the instance holds a TCP connection that is no longer granted, and so must not serve another call.
     pub(crate) fn has_revoked_connection(&self) -> bool {
-        let Some(sockets) = &self.network else { return false };
-        let mut peers = sockets.open.iter().filter_map(|open| open.upgrade()?.tcp_peer());
-        peers.any(|(peer, _)| !sockets.network.grants(SocketProtocol::Tcp, peer))
+        self.open_sockets.as_ref().is_some_and(|open| open.revoked_peer().is_some())
     }
 
     fn host_network(&mut self) -> Option<Arc<dyn Network>> {
@@ -98,11 +119,7 @@ impl State {
                 actor.log(self.trace(), LogLevel::Warn, "wattle", "this host has no sockets");
                 return None;
             };
-            self.network = Some(Box::new(InstanceSockets {
-                network,
-                by_handle: BTreeMap::new(),
-                open: Vec::new(),
-            }));
+            self.network = Some(Box::new(InstanceSockets { network, by_handle: BTreeMap::new() }));
         }
         self.network.as_ref().map(|sockets| Arc::clone(&sockets.network))
     }
@@ -113,12 +130,14 @@ impl State {
         let Some(network) = self.host_network() else { return Ok(Err(SocketRefusal::Denied)) };
 
         Ok(network.open(protocol).map(|_permit| -> Arc<dyn SocketGuard> {
-            Arc::new(NetworkGuard {
+            let guard = Arc::new(NetworkGuard {
                 network,
                 tcp_peer: OnceLock::new(),
                 udp_peers: Mutex::default(),
                 _permit,
-            })
+            });
+            self.open_sockets.get_or_insert_default().add(&guard);
+            guard
         }))
     }
 }
@@ -134,8 +153,6 @@ impl SocketHost for State {
 
     fn track_tcp(&mut self, handle: u32, guard: &Arc<dyn SocketGuard>) {
         if let Some(sockets) = &mut self.network {
-            sockets.open.retain(|open| open.strong_count() > 0);
-            sockets.open.push(Arc::downgrade(guard));
             sockets.by_handle.insert(handle, Arc::downgrade(guard));
         }
     }

@@ -1,5 +1,6 @@
 //! The WASI context of a call: clocks, randomness and standard streams.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,12 @@ pub(super) fn for_call(actor: &Arc<Shared>, trace: &CurrentTrace) -> Box<WasiCtx
     for (name, value) in environment(actor) {
         context.env(name, value);
     }
-    let stream = |level, name| LogStream::new(actor.clone(), trace.clone(), level, name);
-    context.stdout(stream(LogLevel::Info, "stdout")).stderr(stream(LogLevel::Warn, "stderr"));
-    Box::new(context.build())
+    with_log(context, actor, trace)
+}
+
+/// The context of a service: that of a command without input, whose output goes to the log.
+pub(super) fn for_service(actor: &Arc<Shared>) -> Box<WasiCtx> {
+    with_log(for_program(actor, BTreeMap::new()), actor, &CurrentTrace::default())
 }
 
 /// The context of a command: the caller's input, with the component's configuration as environment
@@ -37,18 +41,33 @@ pub(super) fn for_command(
     command: Command,
     output: &CommandOutput,
 ) -> Box<WasiCtx> {
-    let mut environment = actor.config.clone();
-    environment.extend(self::environment(actor).map(|(name, value)| (name.into(), value.into())));
-    environment.extend(command.environment);
-    let environment: Vec<(String, String)> = environment.into_iter().collect();
-    let mut context = without_streams(actor);
+    let mut context = for_program(actor, command.environment);
     context
-        .arg(actor.id.name.as_str())
         .args(&command.arguments)
-        .envs(&environment)
         .stdin(MemoryInputPipe::new(command.stdin))
         .stdout(output.stdout())
         .stderr(output.stderr());
+    Box::new(context.build())
+}
+
+/// A program gets its name as the first argument, and its configuration and `more` as environment variables.
+fn for_program(actor: &Arc<Shared>, more: BTreeMap<String, String>) -> WasiCtxBuilder {
+    let mut environment = actor.config.clone();
+    environment.extend(self::environment(actor).map(|(name, value)| (name.into(), value.into())));
+    environment.extend(more);
+    let environment: Vec<(String, String)> = environment.into_iter().collect();
+    let mut context = without_streams(actor);
+    context.arg(actor.id.name.as_str()).envs(&environment);
+    context
+}
+
+fn with_log(
+    mut context: WasiCtxBuilder,
+    actor: &Arc<Shared>,
+    trace: &CurrentTrace,
+) -> Box<WasiCtx> {
+    let stream = |level, name| LogStream::new(actor.clone(), trace.clone(), level, name);
+    context.stdout(stream(LogLevel::Info, "stdout")).stderr(stream(LogLevel::Warn, "stderr"));
     Box::new(context.build())
 }
 

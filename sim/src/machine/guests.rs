@@ -41,6 +41,8 @@ pub(super) enum Ends {
     Timer(u64),
     /// The startup probe of a component.
     Probe(u64),
+    /// The long call of a service.
+    Service(u64),
 }
 
 impl Machine {
@@ -138,7 +140,7 @@ impl Machine {
         self.begin_job(Ends::Timer(id), &firing.component, &job, cx)
     }
 
-    fn begin_job(
+    pub(super) fn begin_job(
         &mut self,
         ends: Ends,
         target: &ComponentId,
@@ -215,6 +217,7 @@ impl Machine {
                         Ends::Handle(id) => self.handled_with(id, result.map(drop), cx),
                         Ends::Timer(id) => self.timer_ended(id, told(result).map(drop), cx),
                         Ends::Probe(id) => self.probe_ended(id, result, cx),
+                        Ends::Service(id) => self.service_ended(id, result, cx),
                     }
                 }
             }

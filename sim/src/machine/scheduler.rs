@@ -28,7 +28,10 @@ pub(super) struct SimScheduler {
     pub(super) replicas: ReplicaTable,
     /// The starts in progress, by number.
     pub(super) starts: BTreeMap<u64, SimStart>,
-    last_start: u64,
+    /// The number of each running service that is real.
+    pub(super) services: BTreeMap<ComponentId, u64>,
+    /// The last number of a start or a service.
+    pub(super) last_start: u64,
     deadline: Option<Time>,
 }
 
@@ -92,6 +95,7 @@ impl Machine {
             return;
         }
         self.plan_measurements(cx);
+        self.check_services(cx);
         // Taken out, so that its inputs can borrow the whole machine.
         let mut reconciler = std::mem::take(&mut self.scheduler.reconciler);
         let inputs = ReconcileInputs {
@@ -103,6 +107,7 @@ impl Machine {
             // A scenario has no publishers, and its node values never change.
             has_replaced_values: &|_| false,
             refusal: &|_, _| None,
+            is_only_member: &|| self.is_only_member(cx.now),
         };
         let actions = reconciler.reconcile(cx.now, &inputs);
         self.perform_reconcile_actions(actions, cx);
@@ -129,11 +134,16 @@ impl Machine {
         self.scheduler.reconciler = reconciler;
     }
 
-    fn perform_reconcile_actions(&mut self, actions: Vec<ReconcileAction>, cx: &mut Cx<'_>) {
+    pub(super) fn perform_reconcile_actions(
+        &mut self,
+        actions: Vec<ReconcileAction>,
+        cx: &mut Cx<'_>,
+    ) {
         for action in actions {
             if matches!(action, ReconcileAction::Stop(_)) && self.is_broken(Mutant::NeverStop) {
                 continue;
             }
+            self.perform_service_action(&action, cx);
             let SimScheduler { replicas, starts, last_start, .. } = &mut self.scheduler;
             replicas.apply(&action);
             let mut begin = |id, request, is_fallback| {

@@ -46,6 +46,7 @@ impl Machine {
                 self.shutdown = Some(Shutdown { begun, stage, restarts: false });
                 cx.wake(begun, Wake::Shutdown);
                 self.stop_groups(cx);
+                self.stop_services(cx);
             }
         }
     }

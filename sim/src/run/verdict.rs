@@ -284,6 +284,13 @@ impl<'a> Judge<'a> {
         for (component, what) in &work.denials {
             self.fail(WorkName::new("component", component), what.clone(), false);
         }
+        // A service that has moved on and runs is no failure.
+        let services: BTreeMap<_, _> =
+            work.services.iter().map(|((id, _), why)| (id, why)).collect();
+        for (component, why) in services {
+            let is_doubtful = self.depends_on_gap(component);
+            self.fail(WorkName::new("component", component), why.clone(), is_doubtful);
+        }
 
         let is_doubtful = work.gaps.keys().any(|component| self.has_gap(component));
         for (host, kinds) in &work.outside {

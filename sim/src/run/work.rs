@@ -82,6 +82,8 @@ pub(super) struct Work {
     pub(super) gaps: BTreeMap<ComponentId, BTreeSet<String>>,
     /// The first socket operation of each component that no link grants.
     pub(super) denials: BTreeMap<ComponentId, String>,
+    /// The last failure of each service, by the node that has it, until it runs there or on a node of the same site.
+    pub(super) services: BTreeMap<(ComponentId, usize), String>,
     /// By host and kind of request.
     pub(super) outside: BTreeMap<String, BTreeMap<String, Exchanges>>,
 }
@@ -156,6 +158,16 @@ impl Work {
             }
             Observation::Denied { component, what } => {
                 self.denials.entry(component.clone()).or_insert_with(|| what.clone());
+            }
+            Observation::Service { component, failure: Some(why) } => {
+                self.services.insert((component.clone(), node), why.clone());
+            }
+            Observation::Service { component, failure: None } => {
+                let per = scenario
+                    .versions_of(&component.app)
+                    .find_map(|app| app.components.get(&component.name)?.per.as_ref());
+                let site = |node: usize| scenario.nodes.get(node)?.labels.get(per?);
+                self.services.retain(|(id, on), _| id != component || site(*on) != site(node));
             }
             Observation::Unsimulated { component, what } => {
                 let gaps = self.gaps.entry(component.clone()).or_default();

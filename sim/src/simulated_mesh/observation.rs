@@ -38,6 +38,13 @@ pub enum Observation {
         /// Whether it was answered or accepted.
         is_answered: bool,
     },
+    /// The status of a service has changed.
+    Service {
+        /// The component.
+        component: ComponentId,
+        /// The reason why it fails; `None` if it runs.
+        failure: Option<String>,
+    },
     /// A component has tried a socket operation that no link grants.
     Denied {
         /// The component.

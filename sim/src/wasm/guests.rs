@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use wattle_contracts::call::{CallError, Source};
+use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, ContractId, Digest, NodeId};
 use wattle_contracts::record::{ComponentHandlers, ComponentSpec, Work};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{
-    Actor, CallContext, CallStats, Component, Engine, HandlerCalls, HttpBody, work_of_request,
+    Actor, CallContext, CallStats, Component, Engine, HandlerCalls, HttpBody, Service,
+    ServiceConnections, ServiceEnd, work_of_request,
 };
 
 use super::host_call_queue::{
@@ -82,7 +84,7 @@ type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send
 struct Execution<T> {
     token: T,
     actor: Arc<Actor>,
-    /// `None` for [`Input::Start`], which is not counted.
+    /// `None` for [`Input::Start`] and [`Input::Service`], which are not counted.
     function: Option<String>,
     input: Input,
     state: ExecutionState,
@@ -91,6 +93,14 @@ struct Execution<T> {
     /// The time until which it computes, and is not resumed.
     busy_until: Time,
     deadline: Time,
+    /// Present while it runs as a service.
+    service: Option<RunningService>,
+}
+
+/// The deadline of a service limits only how long it computes at a stretch.
+struct RunningService {
+    connections: ServiceConnections,
+    is_waiting: bool,
 }
 
 enum ExecutionState {
@@ -136,14 +146,14 @@ impl<T> Guests<T> {
             if let Some(app) = desired.app(&id.app) {
                 actor.set_handlers(ComponentHandlers::of(app, &id.name));
             }
-            let call = call(Arc::clone(&actor), component, job)?;
-            Ok((actor, ExecutionState::Running(call)))
+            let (call, service) = call(Arc::clone(&actor), component, job)?;
+            Ok((actor, ExecutionState::Running(call), service))
         });
-        let (actor, state) = match begun {
+        let (actor, state, service) = match begun {
             Ok(begun) => begun,
             Err(error) => return vec![GuestOutput::Ended(token, Err(error))],
         };
-        let is_counted = !matches!(job.input, Input::Start);
+        let is_counted = !matches!(job.input, Input::Start | Input::Service);
         let function = is_counted.then(|| job.function.to_owned());
         let deadline = now.plus(job.time.min(code::limits(spec).time));
         let input = job.input.clone();
@@ -156,6 +166,7 @@ impl<T> Guests<T> {
             charged: 0,
             busy_until: now,
             deadline,
+            service,
         };
         self.next += 1;
         self.executions.insert(self.next, execution);
@@ -227,6 +238,10 @@ impl<T> Guests<T> {
             caller,
         };
         self.queue.lock().desired = Arc::clone(desired);
+        let limit = execution.actor.limits().time;
+        if execution.service.as_ref().is_some_and(|service| service.is_waiting) {
+            execution.deadline = now.plus(limit);
+        }
         let is_late = execution.deadline <= now;
         let (polled, has_yielded) = if is_late {
             (Poll::Ready(Err(give_up(&execution.actor, &execution.input))), false)
@@ -234,7 +249,9 @@ impl<T> Guests<T> {
             poll(call, self.tasks.as_ref())
         };
         out.extend(self.queue.lock().take_events().into_iter().map(GuestOutput::Event));
+        execution.service.iter_mut().for_each(|service| service.is_waiting = !has_yielded);
         if let Poll::Ready(result) = polled {
+            execution.service = None;
             let component = execution.actor.id().clone();
             if let (Err(error), false) = (&result, is_late) {
                 let (component, text) = (component.clone(), error.to_string());
@@ -256,7 +273,8 @@ impl<T> Guests<T> {
             execution.busy_until = now.plus(time_of(Engine::FUEL_PER_STEP));
             out.push(GuestOutput::Wake(id, execution.busy_until));
         }
-        let time_left = execution.deadline.since(now);
+        let time_left =
+            if execution.service.is_some() { limit } else { execution.deadline.since(now) };
         let calls = self.queue.lock().take_calls().into_iter();
         out.extend(calls.map(|(request, call)| match call {
             HostCall::Import(call) => {
@@ -276,6 +294,31 @@ impl<T> Guests<T> {
         out
     }
 
+    /// Stops the service of `component`. Returns its execution, which must be resumed.
+    pub(crate) fn stop_service(&mut self, component: &ComponentId) -> Vec<u64> {
+        self.end_services(|id, _| (id == component).then(|| Ok(Vec::new())))
+    }
+
+    /// Ends the services with a connection that `desired` does not grant. Returns their executions, which must be resumed.
+    pub(crate) fn check_services(&mut self, desired: &Arc<DesiredState>) -> Vec<u64> {
+        self.queue.lock().desired = Arc::clone(desired);
+        self.end_services(|_, connections| connections.check().err().map(|end| Err(ended(&end))))
+    }
+
+    /// Drops the instance of each service for which there is a `result`.
+    fn end_services(
+        &mut self,
+        result: impl Fn(&ComponentId, &ServiceConnections) -> Option<Result<Vec<u8>, CallError>>,
+    ) -> Vec<u64> {
+        let ended = self.executions.iter_mut().filter_map(|(id, execution)| {
+            let result = result(execution.actor.id(), &execution.service.as_ref()?.connections)?;
+            execution.state = ExecutionState::Running(Box::pin(ready(result)));
+            (execution.service, execution.deadline) = (None, Time::NEVER);
+            Some(*id)
+        });
+        ended.collect()
+    }
+
     /// Delivers the answer to a host call. The execution `id` must be resumed afterwards.
     pub(crate) fn answer(&mut self, (id, request): (u64, u64), answer: Result<Vec<u8>, CallError>) {
         let state = self.executions.get(&id).map(|execution| &execution.state);
@@ -285,11 +328,20 @@ impl<T> Guests<T> {
     }
 }
 
-/// The future that executes `job`.
-fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallFuture, CallError> {
+/// The future that executes `job`, and the service if it is one.
+fn call(
+    actor: Arc<Actor>,
+    component: &Component,
+    job: &Job<'_>,
+) -> Result<(CallFuture, Option<RunningService>), CallError> {
     let context = CallContext::untimed(job.source.clone());
     let (contract, function) = (job.contract.clone(), job.function.to_owned());
-    Ok(match job.input.clone() {
+    let call: CallFuture = match job.input.clone() {
+        Input::Service => {
+            let Service { run, connections } = actor.service();
+            let service = RunningService { connections, is_waiting: true };
+            return Ok((Box::pin(async move { Err(ended(&run.await)) }), Some(service)));
+        }
         Input::Store(call) => Box::pin(serve_with(actor, context, call)),
         Input::Bytes(bytes) => {
             Box::pin(async move { actor.call(context, &contract, &function, &bytes).await })
@@ -319,7 +371,13 @@ fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallF
                 results.map(String::into_bytes)
             })
         }
-    })
+    };
+    Ok((call, None))
+}
+
+/// The result of a service's execution.
+fn ended(end: &ServiceEnd) -> CallError {
+    CallError::new(ErrorKind::Trapped, end.to_string())
 }
 
 /// Counts the timeout of a call with `input`, and returns its error.
@@ -331,6 +389,7 @@ fn give_up(actor: &Actor, input: &Input) -> CallError {
         Input::Messages(batch) => actor.give_up(Some(Work::Message(batch.subject()))),
         Input::Timer(firing) => actor.give_up(Some(Work::Timer(&firing.timer))),
         Input::Bytes(_) | Input::Store(_) => actor.give_up(Some(Work::Call)),
+        Input::Service => ended(&ServiceEnd::Spun(actor.limits().time)),
         Input::Nothing | Input::Text(_) | Input::Instantiate | Input::Start => actor.give_up(None),
     }
 }

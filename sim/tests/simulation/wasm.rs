@@ -4,6 +4,7 @@ mod http_requests;
 mod judged_updates;
 mod replicas;
 mod scripts;
+mod services;
 mod updates;
 
 use std::path::Path;

@@ -93,6 +93,7 @@ mod outcomes;
 mod outgoing_http;
 mod parity;
 mod per_site;
+mod project_tests;
 mod provider_settings;
 mod providers;
 mod proxy;
@@ -113,8 +114,10 @@ mod scaling;
 mod secrets;
 #[cfg(debug_assertions)]
 mod sending;
+mod services;
 mod shared_code;
 mod shop;
+mod site_address;
 mod site_health;
 mod site_records;
 mod site_stores;

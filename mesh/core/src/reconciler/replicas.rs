@@ -13,11 +13,11 @@ use crate::placement::Assignment;
 /// The status of the current declaration of a component on this node. An earlier version may serve meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaStatus {
-    /// It is being fetched, compiled or probed.
+    /// It is being fetched, compiled or probed, or its service has only just begun.
     Starting,
     /// It serves.
     Running,
-    /// It can't be started, for this reason.
+    /// It can't be started, or its service has ended, for this reason.
     Failed(String),
     /// It is being started again, after it has failed for this reason. Until that succeeds it counts as failed, so
     /// that a substitute on another node goes on.
@@ -53,7 +53,11 @@ pub enum ReconcileAction {
         /// The version of the instance.
         spec: ComponentSpec,
     },
-    /// Stop a replica that is no longer assigned to this node.
+    /// Begin the long call of the service that serves, once the previous one has ended, and call
+    /// [`handle_service_ended`](super::Reconciler::handle_service_ended) when it ends. A later `Serve`, `Stop` or
+    /// `Forbid` of the component stops it.
+    RunService(ComponentId),
+    /// Stop a replica that is no longer assigned to this node, or whose service keeps failing.
     Stop(ComponentId),
     /// Stop the replica, if there is one, because the component may not run here, and set the status to failed.
     Forbid {
@@ -68,7 +72,7 @@ pub enum ReconcileAction {
     SetStatus(ComponentId, ReplicaStatus),
     /// Remove the status of a component.
     ClearStatus(ComponentId),
-    /// Log and audit a failed start.
+    /// Log and audit a failed start, or the end of a service.
     ReportFailure {
         /// The component.
         id: ComponentId,

@@ -1,3 +1,5 @@
+mod services;
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -107,6 +109,7 @@ impl TestMesh {
             is_called: &|_| false,
             has_replaced_values: &|_| false,
             refusal: &|_, spec| (node.refused == Some(spec.digest)).then(|| "revoked".into()),
+            is_only_member: &|| self.nodes.len() == 1,
         };
         let actions = reconciler.reconcile(self.now, &inputs);
         self.nodes[me].reconciler = reconciler;

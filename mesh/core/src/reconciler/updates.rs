@@ -43,9 +43,7 @@ pub struct RolloutInputs<'a> {
 impl RolloutInputs<'_> {
     /// Whether this node has had the time to find the others, if there are any.
     pub fn has_joined(&self, now: Time) -> bool {
-        self.nodes.ids().any(|node| node != self.nodes.me())
-            || now.elapsed() >= JOIN_TIME
-            || (self.is_only_member)()
+        has_joined(now, self.nodes, self.is_only_member)
     }
 
     /// Advances the updates of the desired state. The next step is due at [`Rollouts::next_deadline`].
@@ -96,11 +94,16 @@ impl RolloutInputs<'_> {
         if !is_taken || desired.digest(id).is_none() {
             return Health::Starting;
         }
-        if desired.startup_check(id).is_none() && replicas.is_current(desired, id) {
+        let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));
+        let is_service_down = spec.is_some_and(|spec| spec.service)
+            && replicas.statuses.get(id) != Some(&ReplicaStatus::Running);
+        if desired.startup_check(id).is_none()
+            && replicas.is_current(desired, id)
+            && !is_service_down
+        {
             let (calls, failures) = (self.call_counts)(id);
             return Health::Running { calls, failures };
         }
-        let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));
         let has_sites =
             desired.update(&id.app).is_some_and(|one| site_label(&one.declared).is_some());
         let lacks_files = || spec.is_some_and(|spec| !(self.has_files)(spec));
@@ -114,6 +117,15 @@ impl RolloutInputs<'_> {
             _ => Health::Starting,
         }
     }
+}
+
+/// See [`RolloutInputs::has_joined`].
+pub(super) fn has_joined(
+    now: Time,
+    nodes: &LiveNodes<'_>,
+    is_only_member: &dyn Fn() -> bool,
+) -> bool {
+    nodes.ids().any(|node| node != nodes.me()) || now.elapsed() >= JOIN_TIME || is_only_member()
 }
 
 /// The nodes that an update of a component goes through, if its current replica count is `count`.

@@ -3,10 +3,12 @@
 mod sites;
 mod stores;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use wattle_contracts::id::{AppName, ComponentId, LabelSelector};
+use wattle_contracts::id::{AppName, ComponentId, LabelSelector, LocalName};
+use wattle_mesh_core::reconciler::SERVICE_START_TIME;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::sites::AwaitsSite;
 use wattle_node_api::{
@@ -68,6 +70,11 @@ pub(super) enum NotRunning {
     )]
     Timeout { app: AppName, components: String, seconds: u64 },
     #[error(
+        "`{app}` runs, but after {seconds} s its services have not been up for `healthy_after` yet; \
+         see: wattle app ls"
+    )]
+    Unproven { app: AppName, seconds: u64 },
+    #[error(
         "{app}: this version has failed{sites}\n{rest}; fix the cause (see: wattle help failed-update), then run: {retry}"
     )]
     FailedAtSites { app: AppName, sites: String, rest: String, retry: String },
@@ -91,6 +98,9 @@ pub(super) async fn until_running(
     let lost = || format!("`{name}` is declared, but it is unknown whether it runs");
     let deadline = app.manifest().update.time();
     let mut watch = Watch::new(name.clone(), command.clone(), patience, pause, deadline);
+    let services = app.manifest().components.iter().filter(|(_, component)| component.service);
+    watch.services = services.map(|(name, _)| name.clone()).collect();
+    watch.healthy_after = app.manifest().update.healthy_after();
     let (begun, mut checked) = (Instant::now(), Instant::now());
     let mut may_be_withheld = true;
     loop {
@@ -241,6 +251,12 @@ struct Watch {
     compiling: Duration,
     /// The last time at which a file was arriving at a node.
     arriving: Option<Duration>,
+    /// The components that are services.
+    services: BTreeSet<LocalName>,
+    /// The time for which they must stay up.
+    healthy_after: Duration,
+    /// The time since which all components have been running.
+    running_since: Option<Duration>,
 }
 
 impl Watch {
@@ -262,6 +278,9 @@ impl Watch {
             updating,
             compiling,
             arriving: None,
+            services: BTreeSet::new(),
+            healthy_after: Duration::ZERO,
+            running_since: None,
         }
     }
 
@@ -353,7 +372,7 @@ impl Watch {
 
     /// Checks that every component runs as often as it should, and that no node serves another version of it.
     fn step_components(
-        &self,
+        &mut self,
         now: Duration,
         app: &AppInfo,
         reply: &AppsReply,
@@ -361,11 +380,12 @@ impl Watch {
         let lacking = app
             .components
             .iter()
-            .filter(|one| one.running.len() < one.replicas as usize || !one.outdated.is_empty());
+            .filter(|one| self.running(one) < one.replicas as usize || !one.outdated.is_empty());
         let lacking: Vec<&ComponentInfo> = lacking.collect();
         if lacking.is_empty() {
-            return Ok(Some(State::Running));
+            return self.step_services(now, app);
         }
+        self.running_since = None;
         let waited = now.saturating_sub(self.updating);
         let failing = lacking.iter().find_map(|component| {
             let (node, why) = component.failing.first_key_value()?;
@@ -390,6 +410,26 @@ impl Watch {
         });
         let components = components.collect::<Vec<_>>().join(", ");
         Err(NotRunning::Timeout { app: self.app.clone(), components, seconds: now.as_secs() })
+    }
+
+    /// The number of running replicas. A service is still listed as running while it is restarted.
+    fn running(&self, component: &ComponentInfo) -> usize {
+        let is_service = self.services.contains(&component.id.name);
+        let has_ended = |node| is_service && component.failing.contains_key(node);
+        component.running.iter().filter(|node| !has_ended(*node)).count()
+    }
+
+    /// Waits until the services have stayed up, unless an update has proven that.
+    fn step_services(&mut self, now: Duration, app: &AppInfo) -> Result<Option<State>, NotRunning> {
+        let since = *self.running_since.get_or_insert(now);
+        let has_stayed_up = now >= since + SERVICE_START_TIME + self.healthy_after;
+        if self.services.is_empty() || app.update.is_some() || has_stayed_up {
+            return Ok(Some(State::Running));
+        }
+        if self.is_over(now, false) {
+            return Err(NotRunning::Unproven { app: self.app.clone(), seconds: now.as_secs() });
+        }
+        Ok(None)
     }
 }
 

@@ -80,6 +80,9 @@ pub(crate) enum ApplyError {
         "this change can't be probed, paused or rolled back, so nothing was changed: {0}; to apply it anyway, use --at-once"
     )]
     Unguarded(super::update::Unguarded),
+    /// No site could get a certificate for it.
+    #[error(transparent)]
+    Https(#[from] super::https::HttpsError),
     /// Too many cells would have to connect to each other.
     #[error(transparent)]
     Hubs(#[from] TooManyHubs),
@@ -222,12 +225,17 @@ impl Deployer {
             let actor = self
                 .check_component(&app, &links, name, &found.component)
                 .map_err(|why| failed(request, name, declared, why))?;
+            if actor.component().needs_release_0_4() {
+                let what = "a component with the HTTP handler of Spin 2, or with more than four parts, needs";
+                self.check_members_read(RELEASE_0_4, what).await?;
+            }
             if actor.needs_release_0_3() {
                 self.check_members("this app has a component whose interfaces need").await?;
             }
             notes.extend(unserved::warnings(&actor, &app, &links));
         }
         self.check_hubs(&app)?;
+        self.check_https(&app)?;
         self.check_migrations(&app, &manifest, request).await?;
         if has_rights_to(&app.name) {
             self.check_servers(&app, &manifest, request).await?;
@@ -374,6 +382,11 @@ impl Deployer {
         }
         for route in app.http.iter().filter(|route| route.component == *name) {
             if !component.answers_http() && !spec.handles_websockets() {
+                if spec.exports.iter().any(|export| *export == *"fermyon:spin/inbound-http") {
+                    return Err("it was built with an SDK for Spin 1, whose `fermyon:spin/inbound-http` \
+                                nodes don't call: build it with a current SDK"
+                        .into());
+                }
                 return Err(format!(
                     "it has the HTTP route `{}`, but does not export `wasi:http/incoming-handler` or \
                      `wattle:websocket/handler`",
@@ -423,6 +436,11 @@ impl Deployer {
         let host_services = Arc::new(self.host_services.clone());
         let actor =
             Actor::new(component, config, host_services).map_err(|error| error.to_string())?;
+        if spec.service && !actor.is_program() {
+            return Err("it has `service = true`, but does not export `wasi:cli/run`: build it as a \
+                        program with a `main` function, or remove that key"
+                .into());
+        }
         let is_component =
             |to: &ComponentId| to.app == app.name && app.components.contains_key(&to.name);
         for import in actor.unsupported_imports() {

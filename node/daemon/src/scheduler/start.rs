@@ -123,6 +123,10 @@ impl Starter {
         }
     }
 
+    pub(super) fn host_services(&self) -> &NodeHostServices {
+        &self.host_services
+    }
+
     /// Starts a component as it is declared, once the node has all values for it.
     pub(super) fn start(
         self: &Arc<Self>,

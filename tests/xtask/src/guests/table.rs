@@ -232,6 +232,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["wattle:bench/misbehave@0.1.0"],
     },
     Guest {
+        file: "poller.wasm",
+        source: Source::Rust("poller"),
+        may_import: &["wasi:", "wattle:sql/"],
+        exports: &["wasi:cli/run@0.2.0", "example:stores/script@0.1.0"],
+    },
+    Guest {
         file: "pricing.wasm",
         source: Source::Rust("pricing"),
         may_import: &["example:shop/types@", "wasi:"],

@@ -333,8 +333,8 @@ impl<'a> Situation<'a> {
             affected(&previous, &app, &policy, policy != UpdatePolicy::default())
         };
         policy.first = LabelSelector::new();
-        if base.is_none() && !is_pilot {
-            // Nothing could follow from a failure after the probe.
+        if base.is_none() && !is_pilot && !app.components.values().any(|spec| spec.service) {
+            // Nothing could follow from a failure after the probe. But a probe says little about a service.
             policy.healthy_after_millis = 0;
         }
         // The time counts from when the unit begins, and no failure in it is too late.

@@ -43,6 +43,22 @@ fn only_a_finished_update_or_a_requested_pause_is_a_success() {
 }
 
 #[test]
+fn a_first_version_with_a_service_succeeds_only_once_that_has_stayed_up() {
+    let (up, mut ended) = (report(None), report(None));
+    let web = &mut ended.apps[0].components[0];
+    web.failing.insert(web.running[0], "the service has ended".into());
+    let mut watch = Watch::new("shop".parse().unwrap(), "again".into(), None, false, DEADLINE);
+    watch.services.insert("web".parse().unwrap());
+    watch.healthy_after = Duration::from_secs(9);
+    let mut step = |seconds, reply| watch.step(Duration::from_secs(seconds), reply);
+    for (seconds, reply) in [(0, &up), (1, &ended), (2, &up), (11, &up)] {
+        assert_eq!(step(seconds, reply), Ok(None));
+    }
+    assert_eq!(step(12, &up), Ok(Some(State::Running)));
+    assert!(matches!(step(13, &ended), Err(NotRunning::Failing { .. })));
+}
+
+#[test]
 fn every_wait_ends() {
     let updating = report(Some(("updating", 1)));
     assert_eq!(verdict(&updating, false, 600), Ok(None));

@@ -1,0 +1,220 @@
+//! The long call of each service replica: when it begins, and when it begins again (docs/internals/decisions/0091).
+//!
+//! Bounds: one entry for each service that has served on this node within [`MEMORY`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::ComponentSpec;
+
+use super::updates::has_joined;
+use super::{FIRST_RETRY_DELAY, ReconcileAction, ReconcileInputs, ReplicaStatus, ReplicaTable};
+use crate::time::Time;
+
+/// Minimum time for which a service must run before its status is running.
+pub const SERVICE_START_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum delay of a restart.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+
+/// Time after which a running service's earlier ends are forgotten.
+const STABLE_TIME: Duration = Duration::from_secs(60);
+
+/// Number of ends in a row after which the replica is stopped, so that another node takes over.
+const MAX_ENDS_IN_PLACE: u32 = 3;
+
+/// Maximum time for which a new replica waits until the one that it replaces has stopped on another node.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for which a failing node leaves a service to its substitute. Each attempt to take it back interrupts it.
+const SUBSTITUTE_TIME: Duration = Duration::from_secs(15 * 60);
+
+/// Time for which the ends of a stopped replica are remembered.
+const MEMORY: Duration = SUBSTITUTE_TIME.saturating_mul(2);
+
+/// The services of one node.
+#[derive(Debug, Default)]
+pub(super) struct Services(BTreeMap<ComponentId, Service>);
+
+/// One replica of a service.
+#[derive(Debug)]
+pub(super) struct Service {
+    pub(super) spec: ComponentSpec,
+    phase: Phase,
+    /// The number of ends without a stable run between them.
+    ends: u32,
+    /// The reason for the last of them.
+    why: String,
+    /// The time at which the next step changes something.
+    due: Option<Time>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Phase {
+    /// The replica serves, and waits for its turn. The first step sets the time.
+    Ready(Option<Time>),
+    Running(Time),
+    Ended(Time),
+}
+
+impl Services {
+    /// Notes that a new instance of `id` serves, and returns its status if it is a service. An update may have fixed
+    /// the cause of earlier ends without changing `spec`.
+    pub(super) fn handle_served(
+        &mut self,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        is_update: bool,
+    ) -> Option<ReplicaStatus> {
+        let earlier = self.0.remove(id).filter(|earlier| earlier.spec == *spec && !is_update);
+        if !spec.service {
+            return None;
+        }
+
+        let (ends, why) = earlier.map(|earlier| (earlier.ends, earlier.why)).unwrap_or_default();
+        let service =
+            Service { spec: spec.clone(), phase: Phase::Ready(None), ends, why, due: None };
+        let status = service.unproven_status();
+        self.0.insert(id.clone(), service);
+        Some(status)
+    }
+
+    /// Counts an end, and returns the service if it was running.
+    pub(super) fn handle_ended(
+        &mut self,
+        now: Time,
+        id: &ComponentId,
+        why: String,
+    ) -> Option<&Service> {
+        let service = self.0.get_mut(id).filter(|one| matches!(one.phase, Phase::Running(_)))?;
+        service.end(now);
+        service.ends = service.ends.saturating_add(1);
+        service.why = why;
+        Some(service)
+    }
+
+    /// Whether `id` has failed here, and is left to the nodes that have taken over.
+    pub(super) fn has_substitute(
+        &self,
+        now: Time,
+        inputs: &ReconcileInputs<'_>,
+        id: &ComponentId,
+    ) -> bool {
+        self.0.get(id).is_some_and(|service| {
+            matches!(service.phase, Phase::Ended(at) if now.since(at) < SUBSTITUTE_TIME)
+                && service.keeps_failing()
+                && is_covered(inputs, id, &service.spec)
+        })
+    }
+
+    /// Begins the services that are due. `replicas` is the table after the actions so far. A service sets the status
+    /// of its component only if `owns_status`.
+    pub(super) fn step(
+        &mut self,
+        now: Time,
+        inputs: &ReconcileInputs<'_>,
+        replicas: &ReplicaTable,
+        owns_status: impl Fn(&ComponentId) -> bool,
+        out: &mut Vec<ReconcileAction>,
+    ) {
+        self.0.retain(|id, service| {
+            service.due = None;
+            if !replicas.serving.contains_key(id) {
+                let ended = service.end(now);
+                return service.ends > 0 && now.since(ended) < MEMORY;
+            }
+
+            let is_free = || {
+                has_joined(now, inputs.nodes, inputs.is_only_member)
+                    && !is_covered(inputs, id, &service.spec)
+            };
+            let begins = match service.phase {
+                Phase::Ready(_) if is_free() => Some(now),
+                Phase::Ready(since) => {
+                    let since = since.unwrap_or(now);
+                    service.phase = Phase::Ready(Some(since));
+                    Some(since.plus(HANDOVER_TIMEOUT))
+                }
+                Phase::Ended(at) => Some(at.plus(service.restart_delay())),
+                Phase::Running(_) => None,
+            };
+            if begins.is_some_and(|at| at <= now) {
+                service.phase = Phase::Running(now);
+                out.push(ReconcileAction::RunService(id.clone()));
+            }
+
+            service.due = service.proven_at().or(begins).filter(|at| now < *at);
+            let status = match service.due {
+                Some(_) => service.unproven_status(),
+                None => ReplicaStatus::Running,
+            };
+            if owns_status(id) && replicas.statuses.get(id) != Some(&status) {
+                out.push(ReconcileAction::SetStatus(id.clone(), status));
+                out.push(ReconcileAction::CheckUpdates);
+            }
+            true
+        });
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The time of the next step.
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.0.values().filter_map(|service| service.due).min()
+    }
+}
+
+impl Service {
+    /// Whether another node should try.
+    pub(super) fn keeps_failing(&self) -> bool {
+        self.ends >= MAX_ENDS_IN_PLACE
+    }
+
+    /// The delay after its last end, which doubles with each.
+    pub(super) fn restart_delay(&self) -> Duration {
+        let factor = 2_u32.saturating_pow(self.ends.saturating_sub(1));
+        FIRST_RETRY_DELAY.saturating_mul(factor).min(MAX_RESTART_DELAY)
+    }
+
+    /// The description of its ends, for the operator. The count comes first, since an announcement cuts the text.
+    pub(super) fn failure(&self) -> String {
+        match self.ends {
+            1 => format!("the service has ended: {}", self.why),
+            ends => format!("the service has ended {ends} times in a row: {}", self.why),
+        }
+    }
+
+    /// The time from which it counts as running. The wait grows with the delay, so that a crash loop never looks healthy.
+    fn proven_at(&self) -> Option<Time> {
+        let Phase::Running(since) = self.phase else { return None };
+        Some(since.plus(self.restart_delay().saturating_mul(2).max(SERVICE_START_TIME)))
+    }
+
+    fn unproven_status(&self) -> ReplicaStatus {
+        if self.ends == 0 { ReplicaStatus::Starting } else { ReplicaStatus::Failed(self.failure()) }
+    }
+
+    /// Notes that it no longer runs, and returns since when.
+    fn end(&mut self, now: Time) -> Time {
+        match self.phase {
+            Phase::Ended(at) => return at,
+            Phase::Running(since) if now.since(since) >= STABLE_TIME => self.ends = 0,
+            Phase::Running(_) | Phase::Ready(_) => {}
+        }
+        self.phase = Phase::Ended(now);
+        now
+    }
+}
+
+/// Whether other nodes run all the replicas that `id` should have, at this node's site if it has one for each.
+fn is_covered(inputs: &ReconcileInputs<'_>, id: &ComponentId, spec: &ComponentSpec) -> bool {
+    let nodes = inputs.nodes;
+    let site = |node| nodes.get(node)?.labels.get(spec.per.as_ref()?);
+    let others = nodes.ids().filter(|node| {
+        *node != nodes.me() && nodes.runs(*node, id) && site(*node) == site(nodes.me())
+    });
+    others.count() >= usize::try_from(spec.replicas).unwrap_or(usize::MAX).max(1)
+}
