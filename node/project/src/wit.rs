@@ -1,8 +1,11 @@
 //! The interfaces that a component's folder describes.
 
 use std::path::PathBuf;
+use std::{fs, io};
 
 use wit_bindgen_core::wit_parser::{Resolve, WorldId};
+
+use crate::embedded;
 
 /// The location of a component's WIT interfaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +14,28 @@ pub struct Interfaces {
     pub folder: PathBuf,
     /// The component's world in it; none if there is only one.
     pub world: Option<String>,
+}
+
+impl Interfaces {
+    /// Replaces each dangling link to one of Wattle's packages with the package. The examples link to the repository's,
+    /// so a copy of one has such links.
+    pub(crate) fn restore_packages(&self) -> io::Result<()> {
+        let (deps, license) = (self.folder.join("deps"), self.folder.join("LICENSE"));
+        let is_dangling = |link: PathBuf| link.is_symlink() && !link.exists();
+        let files = embedded::wit().filter(|(package, _)| is_dangling(deps.join(package)));
+        for (package, (path, text)) in Vec::from_iter(files) {
+            let folder = deps.join(package);
+            if folder.is_symlink() {
+                fs::remove_file(&folder)?;
+                fs::create_dir(&folder)?;
+            }
+            fs::write(deps.join(path), text)?;
+            if package.starts_with("wasi-") && !license.exists() {
+                fs::write(&license, embedded::WASI_LICENSE)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A folder of WIT files that can't be read, or lacks the world.

@@ -46,19 +46,10 @@ fn every_component_of_an_example_has_its_source_in_the_example() {
 }
 
 #[test]
-fn the_contracts_in_the_examples_declare_the_same_as_the_originals() {
-    let declarations = |file: &Path| {
-        let text = fs::read_to_string(file).unwrap();
-        let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
-        lines.collect::<Vec<_>>().join("\n")
-    };
-    for example in examples() {
-        let deps = example.join("wit/deps");
-        for copy in entries(&deps).iter().flat_map(|package| entries(package)) {
-            let name = copy.strip_prefix(&deps).unwrap();
-            let original = paths::in_repository("contracts/wit").join(name);
-            assert_eq!(declarations(&copy), declarations(&original), "{}", copy.display());
-        }
+fn the_examples_link_to_the_contracts_instead_of_copying_them() {
+    for package in examples().iter().flat_map(|example| entries(&example.join("wit/deps"))) {
+        let original = paths::in_repository("contracts/wit").join(package.file_name().unwrap());
+        assert_eq!(package.canonicalize().unwrap(), original.canonicalize().unwrap());
     }
 }
 
@@ -78,6 +69,8 @@ async fn a_copy_of_an_example_runs_with_wattle_dev_in_its_folder() {
     let mut copy = Command::new("cp");
     copy.arg("-R").arg(paths::in_repository("examples/counter-c")).arg(&project);
     assert!(copy.status().unwrap().success());
+
+    assert!(!project.join("wit/deps/wasi-io-0.2.12").exists(), "the copy's links dangle");
 
     // `Process` logs only standard error.
     let mut command = Command::new("sh");
