@@ -4,15 +4,22 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, Subcommand};
 use wattle_contracts::id::LocalName;
-use wattle_project::{Added, Addition, Capability, add};
+use wattle_project::{
+    Added, AddedComponent, Addition, Capability, Language, NewComponent, Template, add,
+    add_component,
+};
 
 use super::output::print;
 
-/// Add a store, a timer or another capability to a project.
+/// Add a component, a store or another capability to a project.
 #[derive(Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(disable_help_subcommand = true)]
 pub(super) struct Add {
+    #[command(subcommand)]
+    part: Option<AddPart>,
     /// One or more of kv, sql, blobs, messages (publish), subscription (handle messages), requests, outbox (send to one
     /// site, or later), delivery (a message's origin and rejection), timers, config, secrets, passwords, websockets,
     /// sockets, sdk (only copy or update the SDK) and wit (copy all WIT packages).
@@ -29,9 +36,49 @@ pub(super) struct Add {
     hosts: Vec<String>,
 }
 
+#[derive(Subcommand)]
+enum AddPart {
+    Component(AddComponent),
+}
+
+/// Add a component, with its source in a new folder.
+#[derive(Args)]
+struct AddComponent {
+    /// The name of the component and of its folder.
+    name: LocalName,
+    /// The language: rust, typescript, javascript, python, go, c or assemblyscript.
+    #[arg(short, long, visible_alias = "lang")]
+    language: Language,
+    /// The template: http (serves requests), http-keyvalue (also stores data) or messages (handles messages).
+    #[arg(short, long, default_value_t = Template::Http)]
+    template: Template,
+}
+
+impl AddComponent {
+    fn run(self) -> Result<()> {
+        let Self { name, language, template } = self;
+        let new = NewComponent { name: name.clone(), language, template };
+        let AddedComponent { handles, changed } = add_component(Path::new("."), &new)?;
+        let mut text = String::new();
+        for path in &changed {
+            writeln!(text, "wrote {}", path.display())?;
+        }
+        let kind = if template == Template::Messages { "messages about" } else { "requests for" };
+        writeln!(text, "`{name}` handles {kind} {handles}")?;
+        if language == Language::Python {
+            let install = format!(".venv/bin/pip install -r {name}/requirements.txt");
+            writeln!(text, "next, beside app.toml: python3 -m venv .venv && {install}")?;
+        }
+        print(&text)
+    }
+}
+
 impl Add {
     pub(super) fn run(self) -> Result<()> {
-        let Self { capabilities, component, provider, hosts } = self;
+        let Self { part, capabilities, component, provider, hosts } = self;
+        if let Some(AddPart::Component(verb)) = part {
+            return verb.run();
+        }
         let addition = Addition { capabilities, component, provider, hosts };
         let Added { app, component, language, changed } = add(Path::new("."), &addition)?;
         let mut text = String::new();

@@ -12,7 +12,7 @@ use crate::{
     add, alert, apply, apps, audit, backup, build, bundle, call, compile, completions, config,
     demo, deploy, dev, doctor, history, import, inspect, invite, keys, leave, links, logs, mesh,
     metrics, new, nodes, operator, outbox, output, plan, publish, publishers, pull, push, revert,
-    revoke, rm, rotate_key, run, secret, sign, sim, site, status, store, token, ui, up, why,
+    revoke, rm, rotate_key, run, secret, sign, sim, site, status, store, test, token, ui, up, why,
 };
 
 /// Run signed WebAssembly apps on your own machines, without a broker.
@@ -30,6 +30,8 @@ pub(super) enum Verb {
     Add(add::Add),
     /// Serve a project's app, and reload it after each edit.
     Dev(dev::Dev),
+    /// Run a project's tests against its app on a temporary node.
+    Test(test::Test),
     /// Build a project's app, show the changes, and deploy it.
     Deploy(Box<deploy::Deploy>),
     Status(status::Status),
@@ -89,6 +91,9 @@ pub(super) enum Verb {
     /// Compile a component for the node that started this process.
     #[command(hide = true)]
     Compile(compile::Compile),
+    /// Remove the temporary node of the command that started this process, if that command is killed.
+    #[command(hide = true)]
+    CleanUp(dev::CleanUp),
 }
 
 impl Verb {
@@ -97,6 +102,7 @@ impl Verb {
             Self::New(verb) => done(verb.run()),
             Self::Add(verb) => done(verb.run()),
             Self::Dev(verb) => done(verb.run().await),
+            Self::Test(verb) => done(verb.run().await),
             Self::Deploy(verb) => done(verb.run().await),
             Self::Status(verb) => done(verb.run().await),
             Self::Logs(verb) => done(verb.run().await),
@@ -120,6 +126,7 @@ impl Verb {
             Self::Completions(verb) => done(verb.run()),
             Self::Man(verb) => done(verb.run()),
             Self::Compile(verb) => Ok(verb.run()),
+            Self::CleanUp(verb) => done(verb.run()),
         }
     }
 }
@@ -229,6 +236,7 @@ pub(super) enum NodeVerb {
     Restore(backup::Restore),
     /// Replace the key of a stopped node; its data and rights stay.
     RotateKey(rotate_key::RotateKey),
+    KeepAddress(crate::keep_address::KeepAddress),
 }
 
 impl NodeVerb {
@@ -241,6 +249,7 @@ impl NodeVerb {
             Self::Backup(verb) => verb.run().await,
             Self::Restore(verb) => verb.run(),
             Self::RotateKey(verb) => verb.run(),
+            Self::KeepAddress(verb) => verb.run().await,
         }
     }
 }

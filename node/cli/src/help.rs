@@ -25,7 +25,7 @@ pub(super) const FIRST: &[(&str, &str)] = &[
 
 /// The commands by what they act on, as the overview lists them.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Apps", &["new", "add", "dev", "deploy", "status", "logs", "app", "component"]),
+    ("Apps", &["new", "add", "dev", "test", "deploy", "status", "logs", "app", "component"]),
     ("Data", &["store", "message", "secret"]),
     ("Nodes", &["up", "invite", "doctor", "node", "site"]),
     ("Mesh", &["ui", "alert", "mesh", "access", "bundle", "sim", "demo"]),

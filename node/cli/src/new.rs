@@ -15,7 +15,7 @@ pub(super) struct New {
     #[arg(value_name = "NAME")]
     folder: PathBuf,
     /// The language: rust, typescript, javascript, python, go, c or assemblyscript.
-    #[arg(short, long, default_value_t = Language::Rust)]
+    #[arg(short, long, visible_alias = "lang", default_value_t = Language::Rust)]
     language: Language,
     /// The template: http (serves requests), http-keyvalue (also stores data), messages (handles messages) or calls
     /// (one component calls another).

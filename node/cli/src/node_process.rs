@@ -56,6 +56,11 @@ impl NodeProcess {
         Client::new(&self.data.join("api.sock"), key)
     }
 
+    /// Its process id, until it has been waited for.
+    pub(crate) fn id(&self) -> Option<u32> {
+        self.process.id()
+    }
+
     pub(crate) fn data(&self) -> &Path {
         &self.data
     }

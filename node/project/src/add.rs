@@ -1,7 +1,8 @@
-//! Adds capabilities to a component: to its world, the manifest and its dependencies.
+//! Adds components to a project, and capabilities to a component: to its world, the manifest and its dependencies.
 
 mod capability;
 mod cargo;
+mod component;
 mod edits;
 mod manifest;
 mod npm;
@@ -14,6 +15,7 @@ mod world;
 use std::path::{Path, PathBuf};
 
 pub use capability::Capability;
+pub use component::{AddedComponent, NewComponent, add_component};
 use edits::Edits;
 use wattle_contracts::id::{AppName, LocalName};
 use wattle_contracts::manifest::json_schema;
@@ -78,6 +80,17 @@ pub enum AddError {
     /// A provider is named, but none is needed.
     #[error("these capabilities have no provider: leave out --provider")]
     NoProvider,
+    /// A new component can't have this name.
+    #[error("can't add the component `{name}`: {why}. Choose another name")]
+    UnusableName {
+        /// The name.
+        name: String,
+        /// The reason.
+        why: String,
+    },
+    /// The template is not that of a single component.
+    #[error("the template `calls` has two components; choose http, http-keyvalue or messages")]
+    TwoComponents,
     /// A file is malformed, or would be after the edit.
     #[error("can't edit {}, so nothing was changed: {why}", .path.display())]
     Uneditable {
@@ -95,11 +108,13 @@ fn uneditable(path: &Path, why: impl ToString) -> AddError {
 /// Edits the project that `start` is in. Whatever is already there stays as it is, except for the copies of the SDK and the schema.
 pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
     let project = Project::find(start)?;
-    let root = project.manifest.parent().unwrap_or(start);
+    let root = project.folder();
     let part = choose(&project, start, addition.component.as_ref())?;
     let capabilities = addition.capabilities.as_slice();
     let has_sql =
         capabilities.iter().any(|one| matches!(one, Capability::Sql | Capability::Outbox));
+    let interfaces = part.interfaces();
+    interfaces.restore_packages().map_err(|why| uneditable(&interfaces.folder, why))?;
     let mut edits = Edits::default();
     let app = manifest::edit(&mut edits, &project.manifest, part, addition)?.app;
     if part.language == Language::Rust {
@@ -111,21 +126,26 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
     } else {
         let worlds = world::edit(&mut edits, part, capabilities)?;
         match part.language {
-            Language::TypeScript | Language::JavaScript => npm::edit(&mut edits, part, has_sql)?,
+            Language::TypeScript | Language::JavaScript => {
+                let has_passwords = capabilities.contains(&Capability::Passwords);
+                npm::edit(&mut edits, part, has_sql, has_passwords)?;
+            }
             Language::Python => python::edit(&mut edits, part, &worlds)?,
             _ => {}
         }
     }
-    // The schema of an older version may lack the keys that were just added.
-    let schema = root.join(SCHEMA_FILE);
-    if edits.read(&project.manifest)?.starts_with(&format!("#:schema ./{SCHEMA_FILE}\n")) {
-        edits.set(&schema, &json_schema());
-    }
-
-    let changed = edits.write()?;
-    let changed =
-        changed.iter().map(|path| path.strip_prefix(root).unwrap_or(path).into()).collect();
+    let changed = write(edits, &project)?;
     Ok(Added { app, component: part.component.clone(), language: part.language, changed })
+}
+
+/// Writes the edits, and returns the changed paths relative to the project.
+fn write(mut edits: Edits, project: &Project) -> Result<Vec<PathBuf>, AddError> {
+    let root = project.folder();
+    // The schema of an older version may lack the keys that were just added.
+    if edits.read(&project.manifest)?.starts_with(&format!("#:schema ./{SCHEMA_FILE}\n")) {
+        edits.set(&root.join(SCHEMA_FILE), &json_schema());
+    }
+    Ok(edits.write()?.iter().map(|path| path.strip_prefix(root).unwrap_or(path).into()).collect())
 }
 
 fn choose<'a>(
@@ -134,9 +154,12 @@ fn choose<'a>(
     name: Option<&LocalName>,
 ) -> Result<&'a Part, AddError> {
     let start = start.canonicalize().unwrap_or_default();
+    // One component's folder may contain another's.
+    let folders = project.parts.iter().map(|part| &part.folder);
+    let innermost = folders.filter(|folder| start.starts_with(folder)).max();
     let mut matching = project.parts.iter().filter(|part| match name {
         Some(name) => part.component == *name,
-        None => project.parts.len() == 1 || start.starts_with(&part.folder),
+        None => project.parts.len() == 1 || innermost == Some(&part.folder),
     });
     match (matching.next(), matching.next()) {
         (Some(part), None) => Ok(part),

@@ -13,20 +13,26 @@ mod language;
 mod line_table;
 mod part;
 mod process;
+mod sources;
+mod superseded;
 mod template;
+mod test_command;
 mod toolchain;
 mod wit;
 
 use std::path::{Path, PathBuf};
 
-pub use add::{AddError, Added, Addition, Capability, add};
+pub use add::{
+    AddError, Added, AddedComponent, Addition, Capability, NewComponent, add, add_component,
+};
 pub use component::{NotAComponent, componentize};
 pub use error::{BuildError, ProjectError, UnknownName};
 pub use import::{ImportOptions, Imported, import};
 pub use language::Language;
 pub use part::{BuildLine, Built, Part};
-pub use process::stop_builds;
+pub use process::{report_commands_to, stop_commands, stop_reported_commands};
 pub use template::{Created, Template, create};
+pub use test_command::TestCommand;
 pub use wit::Interfaces;
 
 use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, as_toml, decode, read_limited};
@@ -75,5 +81,15 @@ impl Project {
         let migrations = parsed.providers.values().filter_map(|one| one.migrations.as_ref());
         let migrations = migrations.map(|one| folder.join(&one.path)).collect();
         Ok(Self { manifest, parts, migrations })
+    }
+
+    /// The folder of its manifest.
+    pub fn folder(&self) -> &Path {
+        self.manifest.parent().unwrap_or(Path::new("/"))
+    }
+
+    /// The input files and folders of a part's build, where a folder includes its contents. Build outputs are excluded.
+    pub fn sources(&self, part: &Part) -> Vec<PathBuf> {
+        sources::of(part, &self.parts)
     }
 }

@@ -25,11 +25,11 @@ pub struct Part {
     /// The absolute path of the built component.
     pub wasm: PathBuf,
     /// The build command from the manifest.
-    command: Option<String>,
+    pub(crate) command: Option<String>,
     /// The files and folders that it shares with the project's other components.
-    shared: Vec<PathBuf>,
+    pub(crate) shared: Vec<PathBuf>,
     /// The local crates that it depends on.
-    cargo: CargoInputs,
+    pub(crate) cargo: CargoInputs,
 }
 
 /// A line of build progress.
@@ -49,18 +49,6 @@ pub struct Built {
     /// Whether the component differs from the previous build.
     pub changed: bool,
 }
-
-/// The files and folders that toolchains write into the source folder, apart from hidden ones.
-const WRITTEN: &[&str] = &[
-    "target",
-    "build",
-    "dist",
-    "node_modules",
-    "__pycache__",
-    "Cargo.lock",
-    "package-lock.json",
-    "go.sum",
-];
 
 /// The folder of interfaces.
 const WIT: &str = "wit";
@@ -105,27 +93,6 @@ impl Part {
         }))
     }
 
-    /// The build's input files and folders, where a folder includes its contents. Build outputs are excluded.
-    pub fn sources(&self) -> Vec<PathBuf> {
-        let folders = self.cargo.crates.iter().chain([&self.folder]);
-        let entries = folders.flat_map(fs::read_dir).flatten().flatten();
-        let mut sources: Vec<PathBuf> = entries
-            .filter(|entry| {
-                let name = entry.file_name();
-                let name = name.to_string_lossy();
-                let is_hidden = name.starts_with('.') && name != ".well-known";
-                // Skip logs, since a process that writes the build's output there would trigger endless rebuilds.
-                !is_hidden && !name.ends_with(".log") && !WRITTEN.contains(&&*name)
-            })
-            .map(|entry| entry.path())
-            .filter(|path| !self.wasm.starts_with(path))
-            .chain(self.shared.iter().chain(&self.cargo.settings).cloned())
-            .collect();
-        sources.sort();
-        sources.dedup();
-        sources
-    }
-
     /// The interfaces next to the source, or else those next to the manifest, where each component has a world of the
     /// same name. A custom build command does not use the latter, which may be unrelated to its output.
     pub(crate) fn interfaces(&self) -> Interfaces {
@@ -150,6 +117,8 @@ impl Part {
         if self.wasm.exists() && !self.wasm.is_file() {
             return Err(file(&self.wasm)(io::Error::other("it is not a regular file; remove it")));
         }
+        let interfaces = self.interfaces();
+        interfaces.restore_packages().map_err(file(&interfaces.folder))?;
         let before = fs::read(&self.wasm).ok();
         let scratch = self.scratch();
         fs::create_dir_all(&scratch).map_err(file(&scratch))?;
@@ -163,7 +132,7 @@ impl Part {
         });
         let _ = fs::remove_dir_all(&scratch);
         let made = made?;
-        let interfaces = Some(self.interfaces()).filter(|interfaces| interfaces.folder.is_dir());
+        let interfaces = Some(interfaces).filter(|interfaces| interfaces.folder.is_dir());
         let component = componentize(&made, interfaces.as_ref())
             .map_err(|why| BuildError::NoComponent { why: why.to_string() })?;
         // Compare without signatures.
@@ -281,10 +250,11 @@ mod tests {
     fn build_output_is_not_a_source() {
         let folder = tempfile::tempdir().unwrap();
         let part = project(folder.path(), "(component)");
-        let before = part.sources();
+        let project = Project::find(folder.path()).unwrap();
+        let before = project.sources(&part);
         part.build(&mut |_| {}).unwrap();
         fs::write(part.folder.join("dev.log"), "building add").unwrap();
-        assert_eq!(part.sources(), before);
+        assert_eq!(project.sources(&part), before);
         let root = folder.path().canonicalize().unwrap();
         assert_eq!(before, ["add/add.wat.wasm", "add/src", "wit"].map(|name| root.join(name)));
         assert!(!before.iter().any(|source| part.wasm.starts_with(source)));

@@ -10,8 +10,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 
-use self::running::RunningCommand;
-pub use self::running::stop_builds;
+pub(crate) use self::running::RunningCommand;
+pub use self::running::{report_commands_to, stop_commands, stop_reported_commands};
 use crate::{BuildError, BuildLine};
 
 /// The maximum number of output lines in an error.
@@ -54,7 +54,7 @@ pub(crate) fn output_of(folder: &Path, program: &str, arguments: &[&str]) -> Opt
 }
 
 /// The `PATH` with the project's Python and npm tools in front, from this folder or its parents.
-fn path(folder: &Path) -> OsString {
+pub(crate) fn path(folder: &Path) -> OsString {
     let own = folder.ancestors().take(3).flat_map(|folder| {
         [folder.join(".venv/bin"), folder.join("node_modules/.bin")].into_iter()
     });

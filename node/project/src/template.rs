@@ -81,12 +81,7 @@ pub fn create(
     let absolute = std::path::absolute(folder)
         .map_err(|why| ProjectError::Unwritable { path: folder.to_path_buf(), why })?;
     let app = app_name(&absolute)?;
-    let Some(mut files) = files::of(template, language) else {
-        let languages =
-            Language::ALL.into_iter().filter(|other| files::of(template, *other).is_some());
-        let languages = languages.map(|language| language.to_string()).collect();
-        return Err(ProjectError::NoTemplate { template, language, languages });
-    };
+    let mut files = files_of(template, language)?;
     match fs::read_dir(&absolute) {
         Ok(mut entries) => {
             // A new repository counts as empty.
@@ -102,6 +97,19 @@ pub fn create(
     written.map_err(|(path, why)| ProjectError::Unwritable { path, why })?;
     let files = files.into_iter().map(|(path, _)| path.into()).collect();
     Ok(Created { app, folder: folder.to_path_buf(), files })
+}
+
+/// The files of a template, by name.
+pub(crate) fn files_of(
+    template: Template,
+    language: Language,
+) -> Result<Vec<(String, String)>, ProjectError> {
+    files::of(template, language).ok_or_else(|| {
+        let languages =
+            Language::ALL.into_iter().filter(|other| files::of(template, *other).is_some());
+        let languages = languages.map(|language| language.to_string()).collect();
+        ProjectError::NoTemplate { template, language, languages }
+    })
 }
 
 fn app_name(folder: &Path) -> Result<AppName, ProjectError> {
@@ -175,7 +183,7 @@ mod tests {
                 assert_eq!(fs::read_to_string(made.folder.join(schema)).unwrap(), json_schema());
                 for part in &project.parts {
                     assert_eq!(part.language, language, "{}", part.folder.display());
-                    assert!(!part.sources().is_empty());
+                    assert!(!project.sources(part).is_empty());
                     let interfaces = part.interfaces();
                     if interfaces.folder.is_dir() {
                         crate::wit::read(&interfaces).unwrap();

@@ -6,9 +6,11 @@ mod npm;
 mod python;
 mod rust;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::rust::CargoInputs;
+use crate::process::{self, Tool};
 use crate::{BuildError, BuildLine, Language, Part};
 
 /// Compiles a component and returns the path of the output, a component or a core module. That path
@@ -21,7 +23,10 @@ pub(crate) fn compile(
     match part.language {
         Language::Rust => rust::compile(part, scratch, on_line),
         Language::TypeScript | Language::JavaScript => npm::javascript(part, scratch, on_line),
-        Language::AssemblyScript => npm::assemblyscript(part, scratch, on_line),
+        Language::AssemblyScript => {
+            install_own_packages(part, on_line)?;
+            npm::assemblyscript(part, scratch, on_line)
+        }
         Language::Python => python::compile(part, scratch, on_line),
         Language::Go => go::compile(part, scratch, on_line),
         Language::C => c::compile(part, scratch, on_line),
@@ -29,6 +34,20 @@ pub(crate) fn compile(
             why: format!("[component.{}] has no `build`", part.component),
         }),
     }
+}
+
+/// Installs the packages that `asconfig.json` names by their path. The compiler of a component above would otherwise
+/// pass for a complete installation.
+fn install_own_packages(part: &Part, on_line: &mut dyn FnMut(BuildLine)) -> Result<(), BuildError> {
+    let config = fs::read_to_string(part.folder.join("asconfig.json")).unwrap_or_default();
+    let is_missing =
+        config.contains("\"./node_modules/") && !part.folder.join("node_modules").exists();
+    if !is_missing || !process::is_installed(&part.folder, "asc") {
+        return Ok(());
+    }
+    let mut npm = process::command(&part.folder, "npm");
+    npm.args(["install", "--no-fund", "--no-audit"]);
+    process::run(npm, Tool { name: "npm", install: "sudo apt install npm" }, on_line)
 }
 
 /// Parses the major and minor version in `text`: `(1, 24)` from `go1.24.3`.

@@ -129,6 +129,25 @@ async fn dev_ignores_link_loops_and_pipes_and_watches_well_known() {
 }
 
 #[tokio::test]
+async fn dev_watches_the_folder_that_contains_the_component() {
+    let project = TestProject::new("first");
+    let source = project.folder().join("src");
+    fs::create_dir(source.join("web")).unwrap();
+    fs::rename(source.join("component"), source.join("web/code")).unwrap();
+    let build = "source = 'src'\nwasm = 'src/web/a.wasm'\nbuild = 'cp web/code web/a.wasm'";
+    let route = "[[http]]\ncomponent = 'hello'";
+    project.write("app.toml", format!("app = 'hello'\n[component.hello]\n{build}\n{route}"));
+    let dev = project.dev();
+    let address = dev.address().await;
+    // Made elsewhere, so that the only change in this project is below `web`.
+    let other = TestProject::new("other");
+    project.write("src/web/code", fs::read(other.folder().join("src/component")).unwrap());
+    let said = dev.says("hello is new").await;
+    assert_eq!(said.matches("building hello").count(), 2, "{said}");
+    assert_eq!(served(address, "any.example", "/").await.text, "other\n");
+}
+
+#[tokio::test]
 async fn a_terminated_dev_stops_its_build() {
     let project = TestProject::new("first");
     let build = "source = 'src'\nbuild = 'sleep 120 & echo $! >../pid; echo PID $((1 + 1)); wait'";

@@ -113,8 +113,12 @@ async fn ask(node: &TestNode, name: &str) -> String {
 
 /// Runs `wattle` with the toolchains that `cargo xtask setup` has fetched, and returns its output.
 async fn run(args: &[&str]) -> String {
+    run_in(Path::new("."), args).await
+}
+
+async fn run_in(folder: &Path, args: &[&str]) -> String {
     let mut wattle = Command::new(paths::wattle());
-    wattle.args(args).env("PATH", path());
+    wattle.args(args).current_dir(folder).env("PATH", path());
     // Cargo keeps the compiled dependencies of projects in Rust for the next run.
     wattle.env("CARGO_BUILD_BUILD_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).join("projects"));
     to_its_end(wattle).await
@@ -224,5 +228,28 @@ async fn new_projects_in_python_are_built_and_work() {
     let test = "new_projects_in_python_are_built_and_work";
     if opted_in(test, WITH_ENGINES) && has(test, &["python3"]) {
         works("python").await;
+    }
+}
+
+#[tokio::test]
+async fn a_project_in_typescript_python_and_rust_passes_its_tests_on_a_node() {
+    let test = "a_project_in_typescript_python_and_rust_passes_its_tests_on_a_node";
+    if !(opted_in(test, WITH_ENGINES) && has(test, &["npm"]) && has(test, &["python3"])) {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    run_in(folder.path(), &["new", "plant", "--lang", "typescript"]).await;
+    let project = folder.path().join("plant");
+    run_in(&project, &["add", "component", "analysis", "--lang", "python"]).await;
+    run_in(&project, &["add", "component", "plc", "--lang", "rust"]).await;
+    run_in(&project, &["add", "sql", "--component", "analysis"]).await;
+    let install = "python3 -m venv .venv && .venv/bin/pip install -r analysis/requirements.txt";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", install]).current_dir(&project);
+    to_its_end(shell).await;
+
+    let said = run_in(&project, &["test"]).await;
+    for component in ["service", "analysis", "plc"] {
+        assert!(said.contains(&format!("plant/{component} got 1 call\n")), "{said}");
     }
 }

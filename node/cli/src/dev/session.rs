@@ -1,27 +1,25 @@
-//! The loop of `wattle dev`: from an edit to the running version.
+//! From a project to its running version: once for `wattle test`, and after each edit for `wattle dev`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use futures::StreamExt as _;
 use http::Method;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
-use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::MigrationStatus;
 use wattle_contracts::record::{RecordBody, RecordKey, TimerSpec};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
-    ApplyReply, AppsReply, Client, LogLine, MIGRATIONS_QUESTION, NodesReply, QuestionRequest,
+    ApplyReply, AppsReply, LogLine, MIGRATIONS_QUESTION, NodesReply, QuestionRequest,
 };
-use wattle_project::{BuildError, Part, Project};
+use wattle_project::{BuildError, Project};
 
+use super::TemporaryNode;
 use super::alone::{LOCAL_HOST, alone};
-use super::sources::{Sources, files};
+use super::sources::{Snapshot, Sources, snapshot};
 use super::watch::Watcher;
 use crate::apply::{Changes, SignedApp, as_declared};
 use crate::output::{notes, print};
@@ -31,45 +29,39 @@ use crate::{build, compiling, logs};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A project under development, and the node that runs it.
-pub(super) struct Session {
+pub(crate) struct Session<'a> {
     folder: PathBuf,
-    key: Arc<SigningKey>,
-    client: Client,
-    http: SocketAddr,
-    data: PathBuf,
+    node: &'a TemporaryNode,
     watcher: Watcher,
-    sources: BTreeMap<LocalName, Sources>,
+    sources: Sources,
     /// The files that were uploaded to the node.
     sent: BTreeSet<Digest>,
     running: Option<Running>,
 }
 
 /// The version that was declared last.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Running {
     app: AppName,
     manifest: String,
     components: BTreeMap<LocalName, Digest>,
 }
 
-impl Session {
-    pub(super) fn new(
-        project: &Project,
-        key: SigningKey,
-        client: Client,
-        http: SocketAddr,
-        data: PathBuf,
-    ) -> Self {
-        let folder = project.manifest.parent().unwrap_or(Path::new("/")).to_path_buf();
-        let watcher = Watcher::new(project.clone());
-        let (sources, sent) = (BTreeMap::new(), BTreeSet::new());
-        let key = Arc::new(key);
-        Self { folder, key, client, http, data, watcher, sources, sent, running: None }
+impl<'a> Session<'a> {
+    pub(crate) fn new(project: &Project, node: &'a TemporaryNode) -> Self {
+        Self {
+            folder: project.folder().into(),
+            node,
+            watcher: Watcher::new(project.clone()),
+            sources: Sources::default(),
+            sent: BTreeSet::new(),
+            running: None,
+        }
     }
 
     /// Builds and runs the project, and does so again after each edit.
     pub(super) async fn run(&mut self) -> Result<()> {
-        let logged = self.client.lines::<LogLine>("/v1/logs?lines=0&follow=true").await?;
+        let logged = self.node.client.lines::<LogLine>("/v1/logs?lines=0&follow=true").await?;
         let mut logged = Box::pin(logged.fuse());
         let mut is_first = true;
         loop {
@@ -111,13 +103,24 @@ impl Session {
     async fn round(&mut self) -> Result<()> {
         let project = Project::find(&self.folder)?;
         self.watcher.watch(project.clone());
-        let mut is_built = false;
-        for part in &project.parts {
-            is_built |= self.build(part).await?;
+        let is_built = self.build(&project).await?;
+        let (begun, previous) = (Instant::now(), self.running.clone());
+        let manifest = self.deploy(&project).await?;
+        let app = &manifest.app;
+        match previous.filter(|previous| previous.app == *app) {
+            None => print(&self.welcome(&manifest)),
+            previous if previous != self.running => {
+                print(&format!("{app} is new, after {:.2} s\n", begun.elapsed().as_secs_f64()))
+            }
+            _ if is_built => print(&format!("{app} is the same as before\n")),
+            _ => Ok(()),
         }
-        let begun = Instant::now();
+    }
+
+    /// Runs the built components, and returns the manifest as it is adapted to the node.
+    pub(crate) async fn deploy(&mut self, project: &Project) -> Result<Manifest> {
         // Downloads may take long, and Ctrl-C must work meanwhile.
-        let (path, key) = (project.manifest.clone(), self.key.clone());
+        let (path, key) = (project.manifest.clone(), self.node.key.clone());
         let read = move || SignedApp::read(&path, |_, _, file| crate::deploy::signed(&file, &key));
         let app = build::on_thread(read).await??;
         let elsewhere = app.manifest().components.values().filter(|one| one.source.is_none());
@@ -135,72 +138,73 @@ impl Session {
             components: app.code(),
         };
         if self.running.as_ref() == Some(&next) {
-            if is_built {
-                print(&format!("{} is the same as before\n", next.app))?;
-            }
-            return Ok(());
+            return Ok(manifest);
         }
         if let Some(old) = self.running.take_if(|old| old.app != next.app) {
             self.remove(old.app).await?;
         }
+        let was_empty = self.sent.is_empty();
         let declared =
-            app.apply_as(manifest.clone(), &self.client, Changes::AT_ONCE, &mut self.sent);
-        let reply = compiling::told(&self.client, None, declared).await?;
-        self.until_migrated(&manifest).await?;
-        compiling::told(&self.client, None, self.until_running(&next.app)).await?;
+            app.apply_as(manifest.clone(), &self.node.client, Changes::AT_ONCE, &mut self.sent);
+        let reply = compiling::told(&self.node.client, None, declared).await?;
+        let hint = if was_empty { "" } else { "; a new `wattle dev` begins with empty databases" };
+        self.until_migrated(&manifest, hint).await?;
+        compiling::told(&self.node.client, None, self.until_running(&next.app)).await?;
         print(&notes(&reply.notes))?;
-        match self.running.replace(next) {
-            Some(old) => print(&format!(
-                "{} is new, after {:.2} s\n",
-                old.app,
-                begun.elapsed().as_secs_f64()
-            )),
-            None => print(&self.welcome(&manifest)),
-        }
+        self.running = Some(next);
+        Ok(manifest)
     }
 
-    /// Builds a component if it was edited. Returns whether it did.
-    async fn build(&mut self, part: &Part) -> Result<bool> {
-        let sources = self.sources.entry(part.component.clone()).or_default();
-        let before = files(part.sources());
-        let Some(edited) = sources.edited(&before) else { return Ok(false) };
-        if let Some(edited) = edited.first() {
-            let edited = edited.strip_prefix(&self.folder).unwrap_or(edited);
-            eprintln!("{} was edited", edited.display());
+    /// Builds the components that were edited. Returns whether there were any.
+    pub(crate) async fn build(&mut self, project: &Project) -> Result<bool> {
+        let before = snapshot(project);
+        if before.iter().all(|(name, files)| self.sources.edited(name, files).is_none()) {
+            return Ok(false);
         }
-        let built = build::build(part).await?;
-        for written in sources.built(before, files(part.sources())) {
+        let built = self.build_edited(project, &before).await;
+        for written in self.sources.end_round(&before, snapshot(project)) {
             eprintln!(
                 "{} changes during each build, so it is treated as build output; if you edited \
                  it, save it again",
                 written.display()
             );
         }
-        built?;
-        Ok(true)
+        built.map(|()| true)
+    }
+
+    async fn build_edited(&mut self, project: &Project, now: &Snapshot) -> Result<()> {
+        for part in &project.parts {
+            let Some(files) = now.get(&part.component) else { continue };
+            let Some(edited) = self.sources.edited(&part.component, files) else { continue };
+            if let Some(edited) = edited.first() {
+                let edited = edited.strip_prefix(&self.folder).unwrap_or(edited);
+                eprintln!("{} was edited", edited.display());
+            }
+            self.sources.begin_build(&part.component, files);
+            build::build(part).await??;
+        }
+        Ok(())
     }
 
     /// Waits until the databases of an app have its migrations.
-    async fn until_migrated(&self, manifest: &Manifest) -> Result<()> {
+    async fn until_migrated(&self, manifest: &Manifest, hint: &str) -> Result<()> {
         for (name, provider) in &manifest.providers {
             let Some(signed) = provider.migrations.as_ref().and_then(|one| one.signed.as_ref())
             else {
                 continue;
             };
-            let nodes: NodesReply = self.client.get("/v1/nodes").await?;
+            let nodes: NodesReply = self.node.client.get("/v1/nodes").await?;
             let Some(node) = nodes.nodes.first().map(|node| node.id) else { continue };
             let target = ComponentId::new(manifest.app.clone(), name.clone());
             let (question, arguments) =
                 (MIGRATIONS_QUESTION.into(), serde_json::to_string(&signed.digest)?);
             let request = QuestionRequest { node, target, question, arguments, proof: None };
             loop {
-                let lines = self.client.post_lines("/v1/questions", &request).await?;
+                let lines = self.node.client.post_lines("/v1/questions", &request).await?;
                 match Box::pin(lines).next().await.transpose()? {
                     Some(MigrationStatus::Applied) => break,
                     Some(MigrationStatus::Failed(why) | MigrationStatus::Unreachable(why)) => {
-                        bail!(
-                            "a migration of `{name}` failed: {why}; a new `wattle dev` begins with empty databases"
-                        )
+                        bail!("a migration of `{name}` failed: {why}{hint}")
                     }
                     _ => tokio::time::sleep(POLL_INTERVAL).await,
                 }
@@ -212,7 +216,7 @@ impl Session {
     /// Waits until all components of an app run the declared version.
     async fn until_running(&self, app: &AppName) -> Result<()> {
         loop {
-            let reply: AppsReply = self.client.get("/v1/apps").await?;
+            let reply: AppsReply = self.node.client.get("/v1/apps").await?;
             let components = reply
                 .apps
                 .iter()
@@ -235,13 +239,13 @@ impl Session {
     async fn remove(&self, app: AppName) -> Result<()> {
         let path = format!("/v1/apps/{app}");
         let asked = Asked::record(RecordKey::App(app), RecordBody::Tombstone);
-        let _: ApplyReply = self.client.declare(Method::DELETE, &path, &(), &asked).await?;
+        let _: ApplyReply = self.node.client.declare(Method::DELETE, &path, &(), &asked).await?;
         Ok(())
     }
 
     /// Explains how to reach the app.
     fn welcome(&self, manifest: &Manifest) -> String {
-        let (app, http, data) = (&manifest.app, self.http, self.data.display());
+        let (app, http, data) = (&manifest.app, self.node.http, self.node.data.display());
         let urls = manifest.http.iter().filter_map(|route| {
             let at = match route.host.as_deref() {
                 None => http.to_string(),

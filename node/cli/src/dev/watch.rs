@@ -73,7 +73,7 @@ fn marks(project: &Project, others: &[PathBuf]) -> Marks {
     let sources = project
         .parts
         .iter()
-        .flat_map(|part| part.sources())
+        .flat_map(|part| project.sources(part))
         .chain(project.migrations.iter().cloned());
     let files = sources.chain([project.manifest.clone()]).chain(others.iter().cloned());
     let files = sources::paths(files);

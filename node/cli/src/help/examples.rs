@@ -8,8 +8,10 @@ pub(crate) fn of(verb: &str) -> &'static [&'static str] {
 const EXAMPLES: &[(&str, &[&str])] = &[
     ("new", &["wattle new hello"]),
     ("add", &["wattle add sql timers", "wattle add kv --component till --provider prices"]),
+    ("add component", &["wattle add component analysis --lang python"]),
     ("component build", &["wattle component build"]),
     ("dev", &["wattle dev"]),
+    ("test", &["wattle test", "wattle test -- npx playwright test"]),
     ("deploy", &["wattle deploy"]),
     ("up", &["wattle up -d", "wattle up -d --invite TOKEN", "wattle up --http 0.0.0.0:8080"]),
     ("mesh init", &["wattle mesh init --out mesh.key"]),

@@ -1,4 +1,4 @@
-//! Makes a Rust package depend on the SDK.
+//! Makes a Rust package depend on the SDK, or a member of a workspace.
 
 use std::path::Path;
 
@@ -6,8 +6,8 @@ use toml_edit::InlineTable;
 
 use super::toml_file::TomlFile;
 use super::{AddError, Capability, Edits, uneditable};
-use crate::Part;
 use crate::embedded::SDK_FOLDER;
+use crate::{Language, Part};
 
 const CARGO_TOML: &str = "Cargo.toml";
 const CRATE: &str = "wattle-sdk";
@@ -26,22 +26,18 @@ pub(super) fn edit(
             "it has no [package]: set the component's `source` to the folder of its package",
         ));
     }
-    // A workspace can have only one copy of a crate.
-    let is_workspace = |folder: &&Path| {
-        TomlFile::read(edits, &folder.join(CARGO_TOML))
-            .is_ok_and(|file| file.get(&["workspace"]).is_some())
-    };
     let inherits = package.get(&["dependencies", CRATE, "workspace"]).is_some();
+    // A workspace can have only one copy of a crate.
     let workspace = part
         .folder
         .ancestors()
         .take_while(|folder| inherits || folder.starts_with(root))
-        .find(is_workspace)
+        .find(|folder| has_workspace(edits, folder))
         .unwrap_or(&part.folder);
     let is_new = package.get(&["dependencies", CRATE]).is_none();
     let inherits = inherits || is_new && workspace != part.folder;
     if !inherits {
-        provide(edits, &mut package, &["dependencies"], &part.folder, part)?;
+        provide(edits, &mut package, &["dependencies"], &part.folder)?;
     } else if is_new {
         package.set(&["dependencies"], CRATE, InlineTable::from_iter([("workspace", true)]))?;
     }
@@ -51,9 +47,35 @@ pub(super) fn edit(
     package.save(edits);
     if inherits {
         let mut file = TomlFile::read(edits, &workspace.join(CARGO_TOML))?;
-        provide(edits, &mut file, &["workspace", "dependencies"], workspace, part)?;
+        provide(edits, &mut file, &["workspace", "dependencies"], workspace)?;
         file.save(edits);
     }
+    Ok(())
+}
+
+/// Whether `folder` is the root of a workspace.
+pub(super) fn has_workspace(edits: &Edits, folder: &Path) -> bool {
+    TomlFile::read(edits, &folder.join(CARGO_TOML))
+        .is_ok_and(|file| file.get(&["workspace"]).is_some())
+}
+
+/// Makes the template's package in the folder `name` a member of the workspace in `root`.
+pub(super) fn join_workspace(edits: &mut Edits, root: &Path, name: &str) -> Result<(), AddError> {
+    let mut workspace = TomlFile::read(edits, &root.join(CARGO_TOML))?;
+    if workspace.get(&["package", "name"]).and_then(|own| own.as_str()) == Some(name) {
+        let why = format!("{CARGO_TOML} has a package of that name");
+        return Err(AddError::UnusableName { name: name.into(), why });
+    }
+    workspace.include(&["workspace"], "members", name)?;
+    let mut package = TomlFile::read(edits, &root.join(name).join(CARGO_TOML))?;
+    package.remove("workspace");
+    package.remove("profile");
+    if package.get(&["dependencies", CRATE]).is_some() {
+        package.set(&["dependencies"], CRATE, InlineTable::from_iter([("workspace", true)]))?;
+        provide(edits, &mut workspace, &["workspace", "dependencies"], root)?;
+    }
+    package.save(edits);
+    workspace.save(edits);
     Ok(())
 }
 
@@ -63,7 +85,6 @@ fn provide(
     file: &mut TomlFile,
     table: &[&str],
     folder: &Path,
-    part: &Part,
 ) -> Result<(), AddError> {
     let dependency = [table, &[CRATE]].concat();
     let copy = folder.join(SDK_FOLDER);
@@ -77,6 +98,6 @@ fn provide(
     if file.get(&["workspace"]).is_some() {
         file.include(&["workspace"], "exclude", SDK_FOLDER)?;
     }
-    edits.copy_sdk(&copy, part.language);
+    edits.copy_sdk(&copy, Language::Rust);
     Ok(())
 }

@@ -64,6 +64,11 @@ impl TomlFile {
         Ok(())
     }
 
+    /// Removes a top-level key or table.
+    pub(super) fn remove(&mut self, key: &str) {
+        self.document.remove(key);
+    }
+
     /// Adds a string to a list, unless it is there.
     pub(super) fn include(
         &mut self,

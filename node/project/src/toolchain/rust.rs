@@ -44,7 +44,9 @@ pub(super) fn compile(
     let metadata = metadata(part, on_line)?;
     let (package, target) = metadata.choose(part.component.as_str())?;
     let mut cargo = process::command(&part.folder, "cargo");
-    cargo.args(["build", "--release", "--target", TARGET, "-p", &package.name]);
+    // The name alone may also be that of a dependency.
+    let selected = format!("{}@{}", package.name, package.version);
+    cargo.args(["build", "--release", "--target", TARGET, "-p", &selected]);
     // Only this target: the others may not compile for WebAssembly.
     cargo.arg(if target.is("bin") { format!("--bin={}", target.name) } else { "--lib".into() });
     cargo.args(DEBUG_INFO).arg("--message-format=json-render-diagnostics");

@@ -37,6 +37,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             cargo_toml!("calls/rust": "Cargo.toml", "greeter/Cargo.toml", "web/Cargo.toml"),
             RUST_GITIGNORE,
             RUST_SDK,
+            http::RUST_TEST.at(WEB),
         ],
         Language::JavaScript => vec![
             files!(
@@ -46,6 +47,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             NPM_WORKSPACE,
             http::JAVASCRIPT.with(GREETS).at(GREETER),
             http::JAVASCRIPT.with(ANSWERS).at(WEB),
+            http::JAVASCRIPT_TEST.at(WEB),
         ],
         Language::TypeScript => vec![
             files!(
@@ -55,12 +57,14 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             NPM_WORKSPACE,
             http::TYPESCRIPT.with(GREETS).at(GREETER),
             http::TYPESCRIPT.with(ANSWERS).at(WEB),
+            http::TYPESCRIPT_TEST.at(WEB),
         ],
         Language::Python => vec![
             files!("calls/python": "README.md", "greeter/greeter.py", "web/web.py"),
             http::PYTHON,
             http::PYTHON_GREETING.with(GREETS).at(GREETER),
             http::PYTHON_HTTP.at(WEB),
+            http::PYTHON_TEST.at(WEB),
         ],
         Language::Go => vec![
             files!(

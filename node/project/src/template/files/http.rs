@@ -29,6 +29,13 @@ pub(super) const C_GREETING: Group =
 pub(super) const ASSEMBLYSCRIPT_GREETING: Group =
     files!("http/assemblyscript": "assembly/greeting.ts", "test/greeting.test.js");
 
+/// The test that requests a greeting from a node.
+const SERVICE_TEST: &str = template!("http/service.test.js");
+pub(super) const JAVASCRIPT_TEST: Group = Group::new(&[("src/service.test.js", SERVICE_TEST)]);
+pub(super) const TYPESCRIPT_TEST: Group = Group::new(&[("src/service.test.ts", SERVICE_TEST)]);
+pub(super) const PYTHON_TEST: Group = files!("http/python": "test_service.py");
+pub(super) const RUST_TEST: Group = files!("http/rust": "src/node_test.rs");
+
 /// `wasi:http` and its dependencies.
 pub(super) const WASI_HTTP: Group = Group::wit(&[
     "wasi-cli-0.2.12",
@@ -48,24 +55,28 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             files!("http/rust": "README.md", "src/greeting.rs", "src/main.rs"),
             cargo_toml!("http/rust": "Cargo.toml"),
             RUST_GITIGNORE,
+            RUST_TEST,
         ],
         Language::JavaScript => vec![
             files!(
                 "http/javascript": "README.md", "src/greeting.js", "src/greeting.test.js", "src/service.js",
             ),
             JAVASCRIPT,
+            JAVASCRIPT_TEST,
         ],
         Language::TypeScript => vec![
             files!(
                 "http/typescript": "README.md", "src/greeting.test.ts", "src/greeting.ts", "src/service.ts",
             ),
             TYPESCRIPT,
+            TYPESCRIPT_TEST,
         ],
         Language::Python => vec![
             files!("http/python": "README.md", "service.py"),
             PYTHON,
             PYTHON_GREETING,
             PYTHON_HTTP,
+            PYTHON_TEST,
         ],
         Language::Go => vec![files!("http/go": "README.md", "main.go"), GO, GO_GREETING, GO_HTTP],
         Language::C => vec![files!("http/c": "README.md", "src/service.c"), C, C_GREETING, C_HTTP],
@@ -75,6 +86,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             ASSEMBLYSCRIPT_PACKAGE,
             ASSEMBLYSCRIPT_GREETING,
             ASSEMBLYSCRIPT_HTTP,
+            Group::new(&[("test/service.test.js", SERVICE_TEST)]),
         ],
         Language::Other => return None,
     };

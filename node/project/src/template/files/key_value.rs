@@ -9,10 +9,13 @@ const WASI_KEY_VALUE: Group = Group::wit(&["wasi-keyvalue-0.2.0-draft"]);
 /// This template tests `report` instead of `greeting`.
 const REPORT: &[(&str, &str)] = &[("greeting", "report")];
 
+/// The test that counts visits on a node.
+const SERVICE_TEST: &str = template!("http-keyvalue/service.test.js");
+
 pub(super) fn of(language: Language) -> Option<Vec<Group>> {
     let mut groups = match language {
         Language::Rust => vec![
-            files!("http-keyvalue/rust": "README.md", "src/lib.rs"),
+            files!("http-keyvalue/rust": "README.md", "src/lib.rs", "src/node_test.rs"),
             cargo_toml!("http-keyvalue/rust": "Cargo.toml"),
             RUST_GITIGNORE,
             RUST_SDK,
@@ -23,6 +26,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
                 "src/service.js",
             ),
             http::JAVASCRIPT,
+            Group::new(&[("src/service.test.js", SERVICE_TEST)]),
         ],
         Language::TypeScript => vec![
             files!(
@@ -30,9 +34,11 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
                 "src/report.ts", "src/service.ts",
             ),
             http::TYPESCRIPT,
+            Group::new(&[("src/service.test.ts", SERVICE_TEST)]),
         ],
         Language::Python => vec![
             files!("http-keyvalue/python": "README.md", "report.py", "service.py", "test_report.py"),
+            files!("http-keyvalue/python": "test_service.py"),
             http::PYTHON,
             http::PYTHON_HTTP,
         ],
@@ -60,6 +66,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             http::ASSEMBLYSCRIPT,
             http::ASSEMBLYSCRIPT_PACKAGE.with(REPORT),
             http::ASSEMBLYSCRIPT_HTTP,
+            Group::new(&[("test/service.test.js", SERVICE_TEST)]),
         ],
         Language::Other => return None,
     };

@@ -19,6 +19,7 @@ pub(super) struct Metadata {
 pub(super) struct Package {
     pub(super) id: String,
     pub(super) name: String,
+    pub(super) version: String,
     default_run: Option<String>,
     targets: Vec<CargoTarget>,
 }
@@ -92,7 +93,8 @@ mod tests {
             required_features: Vec::new(),
         };
         let (default_run, targets) = (default_run.map(Into::into), files.iter().map(target));
-        Package { id: name.into(), name: name.into(), default_run, targets: targets.collect() }
+        let (id, version) = (name.into(), "0.1.0".into());
+        Package { id, name: name.into(), version, default_run, targets: targets.collect() }
     }
 
     fn chosen(component: &str, packages: Vec<Package>) -> String {

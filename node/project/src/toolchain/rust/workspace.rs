@@ -22,6 +22,8 @@ pub(crate) struct CargoInputs {
     pub(crate) crates: BTreeSet<PathBuf>,
     /// The settings of these crates and their workspaces.
     pub(crate) settings: BTreeSet<PathBuf>,
+    /// Whether the folder has a package. Otherwise the build may be that of any member.
+    pub(crate) is_package: bool,
 }
 
 impl CargoInputs {
@@ -40,6 +42,7 @@ impl CargoInputs {
             left.extend(dependencies(&folder, &manifest, &root));
         }
         inputs.crates.remove(package);
+        inputs.is_package = read(package).is_some_and(|manifest| manifest.get("package").is_some());
         inputs
     }
 }

@@ -1,5 +1,8 @@
 //! Counts visits, for each path.
 
+#[cfg(test)]
+mod node_test;
+
 use wattle_sdk::{Result, http, kv};
 
 http::handler!(count);

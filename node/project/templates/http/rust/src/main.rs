@@ -1,6 +1,8 @@
 //! Handles HTTP requests.
 
 mod greeting;
+#[cfg(test)]
+mod node_test;
 
 use greeting::greeting;
 use wstd::http::{Body, Error, Request, Response};

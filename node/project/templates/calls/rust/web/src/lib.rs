@@ -3,6 +3,8 @@
 mod bindings {
     wit_bindgen::generate!({ path: "../wit", world: "web" });
 }
+#[cfg(test)]
+mod node_test;
 
 use bindings::app::greeter::greeting::greet;
 use wattle_sdk::http::{self, Request, RequestExt};
