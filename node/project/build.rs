@@ -8,9 +8,11 @@ use std::{env, fs, io};
 const SOURCES: &[&str] = &[
     "contracts/wit",
     "contracts/wit-draft2",
+    "node/sdk/python/_wattle_build",
     "node/sdk/python/wattle_sdk",
     "node/sdk/rust/Cargo.toml",
     "node/sdk/rust/src",
+    "node/sdk/typescript/engine",
     "node/sdk/typescript/wattle-sdk",
 ];
 

@@ -47,6 +47,16 @@ pub(crate) fn sdk(language: Language) -> Vec<File> {
     files
 }
 
+/// The package that loads a Python component during its build.
+pub(crate) fn python_loader() -> impl Iterator<Item = File> {
+    below("node/sdk/python/_wattle_build/")
+}
+
+/// The package that adds to the JavaScript engine during a component's build.
+pub(crate) fn javascript_engine() -> impl Iterator<Item = File> {
+    below("node/sdk/typescript/engine/")
+}
+
 fn below(folder: &'static str) -> impl Iterator<Item = File> {
     FILES.iter().filter_map(move |(path, text)| Some((path.strip_prefix(folder)?, *text)))
 }

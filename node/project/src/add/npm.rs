@@ -8,20 +8,29 @@ use super::{AddError, Edits, uneditable};
 use crate::Part;
 use crate::embedded::SDK_FOLDER;
 
-/// Entries of `package.json`, with their values in JSON: the SDK's modules, and the SQLite of its fakes.
+/// Entries of `package.json`, with their values in JSON: the SDK's modules, and the SQLite and Argon2 of its fakes.
 const MODULES: (&str, &str) =
     ("#wattle/*", r#"{ "types": "./wattle-sdk/types/*.d.ts", "default": "./wattle-sdk/*.js" }"#);
 const SQLITE: (&str, &str) = ("sql.js", r#""^1.17.0""#);
+const ARGON2: (&str, &str) = ("@noble/hashes", r#""^2.5.0""#);
 
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
-pub(super) fn edit(edits: &mut Edits, part: &Part, has_sql: bool) -> Result<(), AddError> {
+pub(super) fn edit(
+    edits: &mut Edits,
+    part: &Part,
+    has_sql: bool,
+    has_passwords: bool,
+) -> Result<(), AddError> {
     let path = part.folder.join("package.json");
     let mut text = edits.read(&path)?;
     let malformed = |why| uneditable(&path, why);
     insert(&mut text, "imports", MODULES).map_err(malformed)?;
     if has_sql {
         insert(&mut text, "devDependencies", SQLITE).map_err(malformed)?;
+    }
+    if has_passwords {
+        insert(&mut text, "devDependencies", ARGON2).map_err(malformed)?;
     }
     edits.set(&path, &text);
     edits.copy_sdk(&part.folder.join(SDK_FOLDER), part.language);

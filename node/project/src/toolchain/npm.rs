@@ -1,5 +1,7 @@
 //! JavaScript and TypeScript with jco, and AssemblyScript with its own compiler: both from npm.
 
+mod bundler;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -7,17 +9,12 @@ use serde_json::Value;
 
 use super::version;
 use crate::process::{self, Tool};
-use crate::{BuildError, BuildLine, Interfaces, Part};
+use crate::{BuildError, BuildLine, Part};
 
 const NPM: Tool = Tool { name: "npm", install: "sudo apt install npm" };
 
 /// The oldest Node.js that the tools run on.
 const OLDEST: u32 = 20;
-
-/// The configuration of jco's bundler. It treats every WIT interface as external, not only `wasi:` ones.
-/// With its default target, it warns about each `bigint` literal.
-const BUNDLER: &str =
-    r"export default { external: /^(?!node:)[\w-]+:[\w-]+\//, transform: { target: 'esnext' } };";
 
 pub(super) fn javascript(
     part: &Part,
@@ -26,16 +23,11 @@ pub(super) fn javascript(
 ) -> Result<PathBuf, BuildError> {
     install(part, "jco", on_line)?;
     let made = scratch.join("component.wasm");
-    let bundler = scratch.join("bundler.mjs");
-    let path = part.folder.join(&bundler);
-    fs::write(&path, BUNDLER).map_err(|why| BuildError::File { path, why })?;
-    let Interfaces { folder, world } = part.interfaces();
+    bundler::write(&part.folder.join(scratch), &part.interfaces())?;
     let mut jco = process::command(&part.folder, "jco");
-    jco.arg("componentize").arg(main(part)?).args(["--bundle", "--bundle-config"]).arg(bundler);
-    jco.arg("--wit").arg(part.short(&folder));
-    if let Some(world) = world {
-        jco.args(["--world-name", &world]);
-    }
+    jco.arg("componentize").arg(main(part)?);
+    jco.args(["--bundle", "--bundle-config"]).arg(scratch.join(bundler::CONFIG));
+    jco.arg("--wit").arg(scratch.join(bundler::WIT)).args(["--world-name", bundler::WORLD]);
     jco.arg("--out").arg(&made);
     process::run(jco, NPM, on_line)?;
     Ok(made)

@@ -1,6 +1,6 @@
 // Maps positions in a bundle to its sources. Unlike in a source map, each line can be decoded without the preceding ones.
 
-/** @typedef {{ files: string[], lines: string[] }} Table Each line is the position of its first mapping, and then its mappings. */
+/** @typedef {{ files: string[], lines: string | string[] }} Table Each line is the position of its first mapping, and then its mappings. */
 /** @typedef {{ file: string, line: number, column: number }} Position Lines and columns count from 1. */
 
 const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -21,7 +21,8 @@ export function tabulate(files, mappings) {
     for (const steps of others) advance(source, steps);
     return entry;
   });
-  return { files, lines };
+  // One string needs less memory than many, so it is split only when a position is needed.
+  return { files, lines: lines.join(";") };
 }
 
 /**
@@ -30,7 +31,8 @@ export function tabulate(files, mappings) {
  * @param {number} column
  * @returns {Position | undefined}
  */
-export function find({ files, lines }, line, column) {
+export function find(table, line, column) {
+  const lines = (table.lines = typeof table.lines === "string" ? table.lines.split(";") : table.lines);
   if (!lines[line - 1]) return undefined;
   const entry = lines[line - 1].split(",");
   const source = entry.splice(0, 3).map((number) => parseInt(number, 36));
@@ -39,7 +41,7 @@ export function find({ files, lines }, line, column) {
     reached += distance;
     if (index > 0 && reached < column) advance(source, steps);
   }
-  return { file: files[source[0]], line: source[1] + 1, column: source[2] + 1 };
+  return { file: table.files[source[0]], line: source[1] + 1, column: source[2] + 1 };
 }
 
 /** Whether a file is the author's, and not one of a package or of the bundler. */

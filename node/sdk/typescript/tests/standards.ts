@@ -1,5 +1,6 @@
 // What the build adds to the engine. In unit tests, Node.js gives the same answers by itself.
 
+import { webcrypto } from "node:crypto";
 import { equal, rejects } from "./expect.ts";
 
 const { subtle } = crypto;
@@ -21,8 +22,9 @@ export const standards = {
   numbers() {
     const price = new Intl.NumberFormat("de-DE", { style: "currency", currency: "EUR" }).format(1234.5);
     equal(spaced(price, (1234.5).toLocaleString("en-US"), [1000n, 0.5].toLocaleString("de-DE")), ["1.234,50 €", "1,234.5", "1.000,0,5"]);
+    equal([1, 2].map((count) => count.toLocaleString("en-GB", { style: "unit", unit: "liter", unitDisplay: "long" })), ["1 litre", "2 litres"]);
     equal(new Intl.PluralRules("en-US", { type: "ordinal" }).select(22), "two");
-    equal(new Intl.RelativeTimeFormat("de-DE").format(-2, "day"), "vor 2 Tagen");
+    equal(new Intl.RelativeTimeFormat("en-GB").format(-2, "day"), "2 days ago");
     equal(new Intl.ListFormat("en-US").format(["a", "b", "c"]), "a, b, and c");
   },
 
@@ -32,6 +34,11 @@ export const standards = {
     equal(["e\u0301".normalize(), "\ufb01".normalize("NFKD")], ["\u00e9", "fi"]);
     equal(["Jörg", "李", "a1"].map((name) => /^\p{L}+$/u.test(name)), [true, true, false]);
     equal("Ωa-1".replace(new RegExp("[^\\p{Lu}\\d]|\\p{N}", "gu"), ""), "Ω");
+  },
+
+  async cryptoModule() {
+    equal([webcrypto.getRandomValues(new Uint8Array(32)).some(Boolean), webcrypto.randomUUID().length], [true, 36]);
+    equal(hex(await webcrypto.subtle.digest("SHA-1", bytes(""))), "da39a3ee5e6b4b0d3255bfef95601890afd80709");
   },
 
   async derivation() {

@@ -56,7 +56,8 @@ function plugin(/** @type {string} */ project, /** @type {string | URL} */ world
         if (name.endsWith(".map")) delete bundle[name];
         if (chunk.type !== "chunk") continue;
         const table = tabulate(chunk.map?.sources.map(String) ?? [], chunk.map?.mappings ?? "");
-        const uses = survey(this.parse(chunk.code), chunk.code, (line, column) => find(table, line, column));
+        const searched = { ...table };
+        const uses = survey(this.parse(chunk.code), chunk.code, (line, column) => find(searched, line, column));
         for (const warning of warnings(uses, chunk.imports, builtins)) console.error(`warning: ${warning}`);
 
         const prelude = await bundlePrelude(project, uses);

@@ -15,6 +15,7 @@ import { normalization, properties } from "./unicode.js";
 export const HASHING = "wattle:passwords/hashing@0.1.0";
 
 const ENTRY = fileURLToPath(new URL("../runtime/prelude.js", import.meta.url));
+const MATCHER = join(ENTRY, "../matcher.js");
 
 /** The globals of the engine that Node.js lacks. */
 const ENGINE_GLOBALS = ["self", "addEventListener", "removeEventListener"];
@@ -51,6 +52,7 @@ export async function bundlePrelude(project, uses) {
       load: (id) => (id === ENTRY ? `export * from "./errors.js"; ${statements.join("\n")}` : null),
       resolveId(id, importer) {
         if (!importer) return id;
+        if (id === "@formatjs/intl-localematcher" && importer !== MATCHER) return MATCHER;
         if (!id.startsWith("@") || !importer.startsWith(join(ENTRY, ".."))) return null;
         return this.resolve(id, join(locate(project, id.split("/", 2).join("/")), "package.json"));
       },
@@ -81,7 +83,8 @@ function* parts(/** @type {string} */ project, /** @type {Uses} */ uses) {
   const classes = properties(strings);
   if (Object.keys(classes).length > 0) yield ["./regexp.js", [classes]];
 
-  if (!reads("subtle")) return;
+  if (uses.mentions("webcrypto")) yield ["./crypto/random.js", []];
+  if (!reads("subtle") && !uses.mentions("subtle.")) return;
   yield ["./crypto/subtle.js", []];
   for (const [module, names] of Object.entries(ALGORITHMS)) if (strings.some((text) => names.test(text))) yield [module, []];
 }
