@@ -29,7 +29,10 @@ function createTables(database: string): void {
 export const drivers = {
   async drizzle() {
     createTables("drizzle");
-    const [north, oven] = [{ id: 1, name: "north" }, { id: 7, plant: 1, hot: true }];
+    const [north, oven] = [
+      { id: 1, name: "north" },
+      { id: 7, plant: 1, hot: true },
+    ];
     equal(await orm.insert(plants).values({ name: "north" }).returning(), [north]);
     await orm.insert(ovens).values(oven);
     equal(await orm.select().from(ovens).innerJoin(plants, eq(plants.id, ovens.plant)), [{ ovens: oven, plants: north }]);
@@ -45,7 +48,10 @@ export const drivers = {
       }),
     ]);
     await rejects("constraint", () => orm.batch([add(orm, "batched"), add(orm, "north")]));
-    equal((await orm.select().from(plants).orderBy(plants.id)).map(({ name }) => name), ["north", "south"]);
+    equal(
+      (await orm.select().from(plants).orderBy(plants.id)).map(({ name }) => name),
+      ["north", "south"],
+    );
   },
 
   async kysely() {
@@ -58,7 +64,9 @@ export const drivers = {
     await rejects("name it with AS", () => joined.selectAll().execute());
 
     await Promise.all([
-      rejects("constraint", () => builder.transaction().execute(async (tx) => [await add(tx, "abandoned").execute(), await add(tx, "north").execute()])),
+      rejects("constraint", () =>
+        builder.transaction().execute(async (tx) => [await add(tx, "abandoned").execute(), await add(tx, "north").execute()]),
+      ),
       add(builder, "south").execute(),
     ]);
     const started = await builder.startTransaction().execute();
@@ -67,6 +75,9 @@ export const drivers = {
     await saved.rollbackToSavepoint("a").execute();
     equal((await started.updateTable("plants").set({ name: "west" }).where("name", "=", "south").executeTakeFirst()).numUpdatedRows, 1n);
     await started.commit().execute();
-    equal((await builder.selectFrom("plants").select("name").orderBy("id").execute()).map(({ name }) => name), ["north", "west"]);
+    equal(
+      (await builder.selectFrom("plants").select("name").orderBy("id").execute()).map(({ name }) => name),
+      ["north", "west"],
+    );
   },
 };

@@ -12,7 +12,10 @@ const spaced = (...texts: string[]) => texts.map((text) => text.replace(/\s/g, "
 export const standards = {
   timeZones() {
     const [winter, summer] = [new Date("2026-03-29T00:59:00Z"), new Date("2026-03-29T01:00:00Z")];
-    equal([winter, summer].map((date) => date.toLocaleString("de-DE", { timeZone: "Europe/Berlin" })), ["29.3.2026, 01:59:00", "29.3.2026, 03:00:00"]);
+    equal(
+      [winter, summer].map((date) => date.toLocaleString("de-DE", { timeZone: "Europe/Berlin" })),
+      ["29.3.2026, 01:59:00", "29.3.2026, 03:00:00"],
+    );
     equal(winter.toLocaleDateString("en-US", { timeZone: "America/Chicago" }), "3/28/2026");
     equal(spaced(winter.toLocaleTimeString("en-US", { timeZone: "Asia/Kathmandu" })), ["6:44:00 AM"]);
     equal(new Intl.DateTimeFormat("en-GB", { dateStyle: "long", timeZone: "UTC" }).format(winter), "29 March 2026");
@@ -22,17 +25,26 @@ export const standards = {
   numbers() {
     const price = new Intl.NumberFormat("de-DE", { style: "currency", currency: "EUR" }).format(1234.5);
     equal(spaced(price, (1234.5).toLocaleString("en-US"), [1000n, 0.5].toLocaleString("de-DE")), ["1.234,50 €", "1,234.5", "1.000,0,5"]);
-    equal([1, 2].map((count) => count.toLocaleString("en-GB", { style: "unit", unit: "liter", unitDisplay: "long" })), ["1 litre", "2 litres"]);
+    equal(
+      [1, 2].map((count) => count.toLocaleString("en-GB", { style: "unit", unit: "liter", unitDisplay: "long" })),
+      ["1 litre", "2 litres"],
+    );
     equal(new Intl.PluralRules("en-US", { type: "ordinal" }).select(22), "two");
     equal(new Intl.RelativeTimeFormat("en-GB").format(-2, "day"), "2 days ago");
     equal(new Intl.ListFormat("en-US").format(["a", "b", "c"]), "a, b, and c");
   },
 
   text() {
-    equal(["Zoe", "émile", "Adam", "eve"].sort((a, b) => a.localeCompare(b)), ["Adam", "émile", "eve", "Zoe"]);
+    equal(
+      ["Zoe", "émile", "Adam", "eve"].sort((a, b) => a.localeCompare(b)),
+      ["Adam", "émile", "eve", "Zoe"],
+    );
     equal(["a10", "a9"].sort(new Intl.Collator("en-US", { numeric: true }).compare), ["a9", "a10"]);
     equal(["e\u0301".normalize(), "\ufb01".normalize("NFKD")], ["\u00e9", "fi"]);
-    equal(["Jörg", "李", "a1"].map((name) => /^\p{L}+$/u.test(name)), [true, true, false]);
+    equal(
+      ["Jörg", "李", "a1"].map((name) => /^\p{L}+$/u.test(name)),
+      [true, true, false],
+    );
     equal("Ωa-1".replace(new RegExp("[^\\p{Lu}\\d]|\\p{N}", "gu"), ""), "Ω");
   },
 
@@ -46,10 +58,16 @@ export const standards = {
     const password = await subtle.importKey("raw", bytes("password"), "PBKDF2", false, ["deriveBits"]);
     equal(hex(await subtle.deriveBits({ name: "PBKDF2", hash: "SHA-256", salt, iterations: 100_000 }, password, 64)), "0394a2ede332c9a1");
     const secret = await subtle.importKey("raw", bytes("secret"), "HKDF", false, ["deriveKey"]);
-    const key = await subtle.deriveKey({ name: "HKDF", hash: "SHA-256", salt, info }, secret, { name: "AES-GCM", length: 256 }, false, ["encrypt", "decrypt"]);
+    const key = await subtle.deriveKey({ name: "HKDF", hash: "SHA-256", salt, info }, secret, { name: "AES-GCM", length: 256 }, false, [
+      "encrypt",
+      "decrypt",
+    ]);
     const sealing = { name: "AES-GCM", iv: new Uint8Array(12) };
     const sealed = await subtle.encrypt(sealing, key, bytes("tea"));
-    equal([hex(sealed), new TextDecoder().decode(await subtle.decrypt(sealing, key, sealed))], ["9f6640c651947ac463f50586fb2eafff09f1d1", "tea"]);
+    equal(
+      [hex(sealed), new TextDecoder().decode(await subtle.decrypt(sealing, key, sealed))],
+      ["9f6640c651947ac463f50586fb2eafff09f1d1", "tea"],
+    );
     await rejects("OperationError", () => subtle.decrypt({ ...sealing, additionalData: info }, key, sealed));
   },
 

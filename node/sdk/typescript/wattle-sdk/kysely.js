@@ -14,7 +14,12 @@ import { open } from "./sql.js";
 export function dialect(database = "default") {
   return new SqliteDialect({
     // Kysely's own driver runs transactions and savepoints, and lets queries take turns. Only its statements are replaced.
-    database: { close() {}, prepare: () => { throw new Error("this version of Kysely is not supported: use 0.28"); } },
+    database: {
+      close() {},
+      prepare: () => {
+        throw new Error("this version of Kysely is not supported: use 0.28");
+      },
+    },
     async onCreateConnection(connection) {
       Object.assign(connection, statements(open(database)));
     },
@@ -38,7 +43,10 @@ function statements(database) {
       return { rows: rows.map((row) => /** @type {Row} */ (Object.fromEntries(positions.map((at) => [columns[at], row[at]])))) };
     }
     if (!/^(\s|--.*|\/\*[^]*?\*\/)*(insert|replace|update|delete|with)\b/i.test(sql)) return { rows: [] };
-    const { changed, id } = database.queryOne("SELECT changes() AS changed, last_insert_rowid() AS id", [], { changed: "bigint", id: "bigint" });
+    const { changed, id } = database.queryOne("SELECT changes() AS changed, last_insert_rowid() AS id", [], {
+      changed: "bigint",
+      id: "bigint",
+    });
     return { rows: [], numAffectedRows: changed, insertId: changed > 0n ? id : undefined };
   }
 

@@ -62,7 +62,7 @@ function plugin(/** @type {string} */ project, /** @type {string | URL} */ world
 
         const prelude = await bundlePrelude(project, uses);
         if (prelude.imports.includes(HASHING)) writeFileSync(world, readFileSync(world, "utf8").replace(/}\s*$/, `import ${HASHING}; }`));
-        const offset = prelude.code.split("\n").length + 1;
+        const offset = prelude.code.split(/\r\n?|[\n\u2028\u2029]/).length + 1;
         const traces = `__wattle.traceErrors(${JSON.stringify(table)}, ${offset});`;
         const exports = uses.exports.map((local) => `__wattle.watchExport(${local});`);
         chunk.code = [prelude.code, traces, chunk.code, ...exports].join("\n");

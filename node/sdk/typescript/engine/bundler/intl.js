@@ -29,7 +29,9 @@ export function* intl(project, uses) {
   const tags = [...DEFAULT_LOCALES, ...configuredLocales(project), ...uses.locales].filter(isKnown);
   const locales = [...new Set(tags.map((tag) => new Intl.Locale(tag).baseName))];
 
-  const services = Object.entries(SERVICES).filter(([name, others]) => reads(name, ...others)).map(([name]) => name);
+  const services = Object.entries(SERVICES)
+    .filter(([name, others]) => reads(name, ...others))
+    .map(([name]) => name);
   if (uses.reliesOn("Intl.Locale") || uses.reliesOn("Intl.getCanonicalLocales")) {
     yield ["@formatjs/intl-getcanonicallocales/polyfill-force.js"];
     yield ["@formatjs/intl-locale/polyfill-force.js"];
@@ -39,7 +41,8 @@ export function* intl(project, uses) {
   if (services.length > 0) yield* formatJs(project, services, locales);
 
   if (!reads("DateTimeFormat", "toLocaleString", "toLocaleDateString", "toLocaleTimeString")) return;
-  const data = uses.mentions("timeZone") && join(locate(project, "moment-timezone"), "node_modules/moment-timezone/data/packed/latest.json");
+  const data =
+    uses.mentions("timeZone") && join(locate(project, "moment-timezone"), "node_modules/moment-timezone/data/packed/latest.json");
   const packed = data ? trim(readJson(data)) : ONLY_UTC;
   const named = uses.mentions("timeZoneName") || uses.mentions("timeStyle") ? [...indexZones(packed).values()] : [];
   // Locales that mean the same, such as `de` and `de-DE`, share their tables.
@@ -68,7 +71,9 @@ function* formatJs(/** @type {string} */ project, /** @type {string[]} */ servic
 function configuredLocales(/** @type {string} */ project) {
   const locales = readJson(join(project, "package.json")).wattle?.locales ?? [];
   if (Array.isArray(locales) && locales.every(isKnown)) return locales;
-  throw new Error(`"wattle.locales" in package.json must be a list of known locales, such as ["de-DE", "fr"], but is ${JSON.stringify(locales)}`);
+  throw new Error(
+    `"wattle.locales" in package.json must be a list of known locales, such as ["de-DE", "fr"], but is ${JSON.stringify(locales)}`,
+  );
 }
 
 function isKnown(/** @type {string} */ tag) {

@@ -40,8 +40,12 @@ function install(/** @type {string} */ wanted, /** @type {string} */ folder) {
   const draft = mkdtempSync(`${folder}-`);
   try {
     const flags = ["--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"];
-    const { status } = spawnSync("npm", ["install", "--prefix", draft, ...flags, wanted], { stdio: ["ignore", "ignore", "inherit"], timeout: TIMEOUT });
-    if (status !== 0) throw new Error(`can't install ${wanted}: build once while online, or run "npm install --save-dev --save-exact ${wanted}"`);
+    const { status } = spawnSync("npm", ["install", "--prefix", draft, ...flags, wanted], {
+      stdio: ["ignore", "ignore", "inherit"],
+      timeout: TIMEOUT,
+    });
+    if (status !== 0)
+      throw new Error(`can't install ${wanted}: build once while online, or run "npm install --save-dev --save-exact ${wanted}"`);
     if (!existsSync(folder)) renameSync(draft, folder);
     return folder;
   } finally {

@@ -37,7 +37,8 @@ export async function bundlePrelude(project, uses) {
   const statements = [...parts(project, uses)].map(([module, values], index) =>
     values
       ? `import { install as install${index} } from "${module}"; install${index}(...JSON.parse(${JSON.stringify(JSON.stringify(values))}));`
-      : `import "${module}";`);
+      : `import "${module}";`,
+  );
   // The program that runs is jco, and Rolldown is its dependency.
   const path = createRequire(realpathSync(process.argv[1])).resolve("rolldown");
   /** @type {typeof import("rolldown")} */
@@ -47,19 +48,27 @@ export async function bundlePrelude(project, uses) {
     external: [HASHING],
     tsconfig: false,
     checks: { pluginTimings: false },
-    plugins: [{
-      name: "prelude",
-      load: (id) => (id === ENTRY ? `export * from "./errors.js"; ${statements.join("\n")}` : null),
-      resolveId(id, importer) {
-        if (!importer) return id;
-        if (id === "@formatjs/intl-localematcher" && importer !== MATCHER) return MATCHER;
-        if (!id.startsWith("@") || !importer.startsWith(join(ENTRY, ".."))) return null;
-        return this.resolve(id, join(locate(project, id.split("/", 2).join("/")), "package.json"));
+    plugins: [
+      {
+        name: "prelude",
+        load: (id) => (id === ENTRY ? `export * from "./errors.js"; ${statements.join("\n")}` : null),
+        resolveId(id, importer) {
+          if (!importer) return id;
+          if (id === "@formatjs/intl-localematcher" && importer !== MATCHER) return MATCHER;
+          if (!id.startsWith("@") || !importer.startsWith(join(ENTRY, ".."))) return null;
+          return this.resolve(id, join(locate(project, id.split("/", 2).join("/")), "package.json"));
+        },
       },
-    }],
+    ],
   });
   try {
-    const { output } = await build.generate({ format: "iife", name: "__wattle", globals: { [HASHING]: "__wattleHashing" }, minify: true, keepNames: true });
+    const { output } = await build.generate({
+      format: "iife",
+      name: "__wattle",
+      globals: { [HASHING]: "__wattleHashing" },
+      minify: true,
+      keepNames: true,
+    });
     const [{ code, imports }] = output;
     const hashing = imports.includes(HASHING) ? `import * as __wattleHashing from "${HASHING}";` : "";
     // The bundle's own variables may have the names of globals that the prelude uses.

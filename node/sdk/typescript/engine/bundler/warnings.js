@@ -3,10 +3,32 @@
 /** @import { Uses } from "./survey.js" */
 
 const MISSING = [
-  "Atomics", "BroadcastChannel", "EventSource", "FileReader", "MessageChannel", "SharedArrayBuffer", "Temporal", "TextDecoderStream",
-  "TextEncoderStream", "URLPattern", "WebAssembly", "WebSocket", "Worker", "XMLHttpRequest", "__dirname", "__filename", "caches",
-  "document", "indexedDB", "localStorage", "navigator", "window",
-  "Intl.DisplayNames", "Intl.DurationFormat", "Intl.Segmenter", "Intl.supportedValuesOf",
+  "Atomics",
+  "BroadcastChannel",
+  "EventSource",
+  "FileReader",
+  "MessageChannel",
+  "SharedArrayBuffer",
+  "Temporal",
+  "TextDecoderStream",
+  "TextEncoderStream",
+  "URLPattern",
+  "WebAssembly",
+  "WebSocket",
+  "Worker",
+  "XMLHttpRequest",
+  "__dirname",
+  "__filename",
+  "caches",
+  "document",
+  "indexedDB",
+  "localStorage",
+  "navigator",
+  "window",
+  "Intl.DisplayNames",
+  "Intl.DurationFormat",
+  "Intl.Segmenter",
+  "Intl.supportedValuesOf",
 ];
 
 /**

@@ -49,14 +49,27 @@ export function formatter(tables, zones, given, required, defaults) {
   return {
     formatToParts,
     format(/** @type {Date | number | undefined} */ date) {
-      const text = formatToParts(date).map(({ value }) => value).join("");
+      const text = formatToParts(date)
+        .map(({ value }) => value)
+        .join("");
       return tables.widensSpaces ? text.replaceAll("\u202f", " ") : text;
     },
     resolvedOptions() {
       const { hourCycle } = options;
-      const fields = parts.flatMap((part) => (typeof part === "string" || !part.style ? [] : [[part.type.replace("lSecond", "lSecondDigits"), part.style]]));
-      const chosen = options.dateStyle || options.timeStyle ? pick(options, CHOICES.style) : { ...Object.fromEntries(fields), ...pick(options, CHOICES.zone) };
-      return { ...tables.defaults, calendar: "gregory", timeZone: zone.name, ...(hourCycle && { hourCycle, hour12: hourCycle < "h2" }), ...chosen };
+      const fields = parts.flatMap((part) =>
+        typeof part === "string" || !part.style ? [] : [[part.type.replace("lSecond", "lSecondDigits"), part.style]],
+      );
+      const chosen =
+        options.dateStyle || options.timeStyle
+          ? pick(options, CHOICES.style)
+          : { ...Object.fromEntries(fields), ...pick(options, CHOICES.zone) };
+      return {
+        ...tables.defaults,
+        calendar: "gregory",
+        timeZone: zone.name,
+        ...(hourCycle && { hourCycle, hour12: hourCycle < "h2" }),
+        ...chosen,
+      };
     },
   };
 }
@@ -67,7 +80,8 @@ function complete(tables, given, required, defaults) {
   const fixed = { calendar: "gregory", numberingSystem, dayPeriod: undefined, formatMatcher: "best fit" };
   for (const [name, values] of [...OPTIONS, ...Object.entries(fixed).map(([name, value]) => /** @type {const} */ ([name, [value]]))]) {
     const value = given[name] ?? (name === "calendar" ? calendar : undefined);
-    if (value !== undefined && !values.some((one) => one === value)) throw new RangeError(`the option ${name}: "${value}" is invalid, or not supported in a component`);
+    if (value !== undefined && !values.some((one) => one === value))
+      throw new RangeError(`the option ${name}: "${value}" is invalid, or not supported in a component`);
   }
 
   const options = pick(given, CHOICES.date, CHOICES.time, CHOICES.zone, CHOICES.style);

@@ -27,22 +27,40 @@ const SAMPLES = /** @type {Record<string, [number, (value: number) => number]>} 
  * @returns {Tables}
  */
 export function record(locale, named) {
-  const formatter = (/** @type {Options} */ options) => new Intl.DateTimeFormat(locale, { calendar: "gregory", timeZone: "UTC", ...options });
+  const formatter = (/** @type {Options} */ options) =>
+    new Intl.DateTimeFormat(locale, { calendar: "gregory", timeZone: "UTC", ...options });
   const { fields, patternOf } = patternReader(formatter);
   const zone = named.length > 0 ? CHOICES.zone : {};
   const dates = combinations(CHOICES.date).filter((date) => Object.keys(date).length > 0 && (date.year || !date.era));
-  const times = combinations(CHOICES.time, zone, CHOICES.cycle).filter((time) =>
-    Boolean(time.hour) === Boolean(time.hourCycle) && (time.second || !time.fractionalSecondDigits) && (time.hour || time.minute || time.second));
+  const times = combinations(CHOICES.time, zone, CHOICES.cycle).filter(
+    (time) =>
+      Boolean(time.hour) === Boolean(time.hourCycle) &&
+      (time.second || !time.fractionalSecondDigits) &&
+      (time.hour || time.minute || time.second),
+  );
   // A weekday and a time have patterns of their own. Other dates are joined with the time.
-  const weekdays = CHOICES.date.weekday.flatMap((weekday) => times.filter((time) => !time.fractionalSecondDigits).map((time) => ({ weekday, ...time })));
-  const styles = combinations(CHOICES.style, CHOICES.cycle).filter((style) => (style.timeStyle ? style.hourCycle : style.dateStyle && !style.hourCycle));
+  const weekdays = CHOICES.date.weekday.flatMap((weekday) =>
+    times.filter((time) => !time.fractionalSecondDigits).map((time) => ({ weekday, ...time })),
+  );
+  const styles = combinations(CHOICES.style, CHOICES.cycle).filter((style) =>
+    style.timeStyle ? style.hourCycle : style.dateStyle && !style.hourCycle,
+  );
   const patterns = Object.fromEntries([...dates, ...times, ...weekdays, ...styles].map((options) => [keyOf(options), patternOf(options)]));
 
   const time = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" };
-  const joints = dates.filter((date) => Object.keys(date).join() !== "weekday").map((date) =>
-    [keyOf(date), patternOf({ ...date, ...time }).replace(patterns[keyOf(date)], DATE).replace(patterns[keyOf(time)], TIME)]);
+  const joints = dates
+    .filter((date) => Object.keys(date).join() !== "weekday")
+    .map((date) => [
+      keyOf(date),
+      patternOf({ ...date, ...time })
+        .replace(patterns[keyOf(date)], DATE)
+        .replace(patterns[keyOf(time)], TIME),
+    ]);
   const { locale: resolved, calendar, numberingSystem } = new Intl.DateTimeFormat(locale).resolvedOptions();
-  const cycleOf = (/** @type {boolean | undefined} */ hour12) => [String(hour12), formatter({ hour: "numeric", hour12 }).resolvedOptions().hourCycle];
+  const cycleOf = (/** @type {boolean | undefined} */ hour12) => [
+    String(hour12),
+    formatter({ hour: "numeric", hour12 }).resolvedOptions().hourCycle,
+  ];
   return {
     patterns,
     joints: Object.fromEntries(joints.filter(([, joint]) => joint.includes(DATE) && joint.includes(TIME))),
@@ -66,17 +84,19 @@ function patternReader(formatter) {
     const format = formatter(options);
     const probed = PROBES.map((time) => format.formatToParts(time));
     const resolved = /** @type {Options} */ (format.resolvedOptions());
-    return probed[0].map(({ type, value }, position) => {
-      if (type === "literal") return value;
-      const style = styleOf(type, value, resolved);
-      const signature = JSON.stringify([type, style, probed.map((parts) => parts[position].value)]);
-      if (!characters.has(signature)) {
-        const [count, sample] = SAMPLES[type] ?? [];
-        const values = sample && Array.from({ length: count }, (_, index) => format.formatToParts(sample(index))[position].value);
-        characters.set(signature, String.fromCharCode(FIELD + fields.push({ type, style, values }) - 1));
-      }
-      return characters.get(signature);
-    }).join("");
+    return probed[0]
+      .map(({ type, value }, position) => {
+        if (type === "literal") return value;
+        const style = styleOf(type, value, resolved);
+        const signature = JSON.stringify([type, style, probed.map((parts) => parts[position].value)]);
+        if (!characters.has(signature)) {
+          const [count, sample] = SAMPLES[type] ?? [];
+          const values = sample && Array.from({ length: count }, (_, index) => format.formatToParts(sample(index))[position].value);
+          characters.set(signature, String.fromCharCode(FIELD + fields.push({ type, style, values }) - 1));
+        }
+        return characters.get(signature);
+      })
+      .join("");
   }
   return { fields, patternOf };
 }
@@ -89,8 +109,10 @@ function styleOf(/** @type {string} */ type, /** @type {string} */ probe, /** @t
 
 /** @returns {Options[]} All ways to set or omit the options. */
 function combinations(/** @type {Record<string, unknown[]>[]} */ ...groups) {
-  return groups.flatMap((group) => Object.entries(group)).reduce(
-    (all, [name, values]) => all.flatMap((options) => [options, ...values.map((value) => ({ ...options, [name]: value }))]),
-    /** @type {Options[]} */ ([{}]),
-  );
+  return groups
+    .flatMap((group) => Object.entries(group))
+    .reduce(
+      (all, [name, values]) => all.flatMap((options) => [options, ...values.map((value) => ({ ...options, [name]: value }))]),
+      /** @type {Options[]} */ ([{}]),
+    );
 }

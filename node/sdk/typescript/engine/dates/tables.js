@@ -43,7 +43,12 @@ export function keyOf(/** @type {Options} */ options) {
 
 /** @returns {Options} The options of some groups that are set. */
 export function pick(/** @type {Options} */ options, /** @type {object[]} */ ...groups) {
-  return Object.fromEntries(groups.flatMap(Object.keys).filter((name) => options[name] !== undefined).map((name) => [name, options[name]]));
+  return Object.fromEntries(
+    groups
+      .flatMap(Object.keys)
+      .filter((name) => options[name] !== undefined)
+      .map((name) => [name, options[name]]),
+  );
 }
 
 /** The key of a zone's name in `zoneNames`. */

@@ -27,10 +27,12 @@ export function trim(/** @type {Packed} */ { zones, links }) {
  * @returns {Map<string, Zone>} By their names in lower case.
  */
 export function indexZones({ zones, links }) {
-  const index = new Map(zones.map((text) => {
-    const zone = unpack(text);
-    return [zone.name.toLowerCase(), zone];
-  }));
+  const index = new Map(
+    zones.map((text) => {
+      const zone = unpack(text);
+      return [zone.name.toLowerCase(), zone];
+    }),
+  );
   for (const [target, name] of links.map((link) => link.split("|"))) {
     const zone = index.get(target.toLowerCase());
     if (zone) index.set(name.toLowerCase(), { ...zone, name });
@@ -49,7 +51,8 @@ function unpack(/** @type {string} */ text) {
       if (time >= HORIZON && sequence.length > 1) throw new RangeError(`the rules of ${name} are unknown after the year 2100`);
       const isCovered = () => ends.length === sequence.length - 1 || ends[ends.length - 1] > time;
       // The first step is the time of the first change, and each other one the length of a period.
-      for (const steps = isCovered() ? [] : lengths.split(" "); !isCovered(); ) ends.push((ends.at(-1) ?? 0) + milliseconds(steps[ends.length]));
+      for (const steps = isCovered() ? [] : lengths.split(" "); !isCovered();)
+        ends.push((ends.at(-1) ?? 0) + milliseconds(steps[ends.length]));
       const period = ends.findLastIndex((end) => end <= time) + 1;
       return 0 - milliseconds(minutesWest.split(" ")[DIGITS.indexOf(sequence[period])]);
     },

@@ -7,7 +7,15 @@ const BASES = "\t\n\v\f\r _-–—,;:!¡?¿.'\"«»()[]{}§¶@*/\\&#%`^°©®+±
 const ACCENTS = "\u0301\u0300\u0306\u0302\u030c\u030a\u0308\u030b\u0303\u0307\u0338\u0327\u0328\u0304\u0335\u0309\u031b\u0323\u0326\uffff";
 
 /** The characters that sort as accented ones, although they don't decompose. */
-const EXPANSIONS = /** @type {Record<string, string>} */ ({ ß: "s\uffffs", æ: "a\uffffe", œ: "o\uffffe", ø: "o\u0338", ł: "l\u0335", đ: "d\u0335", "’": "'\uffff" });
+const EXPANSIONS = /** @type {Record<string, string>} */ ({
+  ß: "s\uffffs",
+  æ: "a\uffffe",
+  œ: "o\uffffe",
+  ø: "o\u0338",
+  ł: "l\u0335",
+  đ: "d\u0335",
+  "’": "'\uffff",
+});
 
 /** The languages that use the default order. Canadian French compares accents backwards. */
 const LOCALES = /^(?!fr-CA|.*-u-)(und|de|en|fr|ga|id|it|ms|nl|pt|sw)(-|$)/i;
@@ -15,7 +23,14 @@ const LOCALES = /^(?!fr-CA|.*-u-)(und|de|en|fr|ga|id|it|ms|nl|pt|sw)(-|$)/i;
 /** The levels that each sensitivity compares: letters, accents and case. */
 const LEVELS = /** @type {Record<string, number[]>} */ ({ base: [0], accent: [0, 1], case: [0, 2], variant: [0, 1, 2] });
 
-const DEFAULTS = { usage: "sort", sensitivity: "variant", ignorePunctuation: false, collation: "default", numeric: false, caseFirst: "false" };
+const DEFAULTS = {
+  usage: "sort",
+  sensitivity: "variant",
+  ignorePunctuation: false,
+  collation: "default",
+  numeric: false,
+  caseFirst: "false",
+};
 
 export function install() {
   define(String.prototype, {
@@ -38,9 +53,16 @@ export function install() {
 export function collator(locales, options = {}) {
   const locale = String([locales].flat()[0] ?? "en-US");
   if (!LOCALES.test(locale)) throw new RangeError(`the engine has no sort order for "${locale}": compare with < and >, or sort in SQL`);
-  const resolved = { locale, ...DEFAULTS, sensitivity: String(options.sensitivity ?? DEFAULTS.sensitivity), numeric: Boolean(options.numeric) };
+  const resolved = {
+    locale,
+    ...DEFAULTS,
+    sensitivity: String(options.sensitivity ?? DEFAULTS.sensitivity),
+    numeric: Boolean(options.numeric),
+  };
   const levels = Object.hasOwn(LEVELS, resolved.sensitivity) && LEVELS[resolved.sensitivity];
-  const unsupported = /** @type {const} */ (["usage", "ignorePunctuation", "collation", "caseFirst"]).find((key) => String(options[key] ?? DEFAULTS[key]) !== String(DEFAULTS[key]));
+  const unsupported = /** @type {const} */ (["usage", "ignorePunctuation", "collation", "caseFirst"]).find(
+    (key) => String(options[key] ?? DEFAULTS[key]) !== String(DEFAULTS[key]),
+  );
   if (!levels || unsupported) {
     const key = unsupported ?? "sensitivity";
     throw new RangeError(`the engine can't compare strings with the option ${key}: ${options[key]}`);

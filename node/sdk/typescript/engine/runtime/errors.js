@@ -56,7 +56,10 @@ export function frames(stack, table, offset) {
     if (!position) return [];
     const place = `${position.file}:${position.line}:${position.column}`;
     // An anonymous function is named after its place, as in `outer/<`. The bundler tells equal names apart as `name$1`.
-    const name = path.split("/").at(-1)?.replace(/<$|\$\d+$/, "");
+    const name = path
+      .split("/")
+      .at(-1)
+      ?.replace(/<$|\$\d+$/, "");
     return name ? `    at ${name} (${place})` : `    at ${place}`;
   });
 }
@@ -93,20 +96,26 @@ function watchFetch() {
   /** @type {(type: string, listener: any) => any} */
   const wrap = (type, listener) => {
     if (type !== "fetch" || typeof listener !== "function") return listener;
-    const wrapper = wrappers.get(listener) ?? ((/** @type {Event} */ event) => {
-      const { respondWith, waitUntil } = Object.getPrototypeOf(event);
-      define(event, {
-        respondWith: (/** @type {unknown} */ response) => respondWith.call(event, Promise.resolve(response).catch(failed)),
-        waitUntil: (/** @type {unknown} */ work) => waitUntil.call(event, Promise.resolve(work).catch(console.error)),
+    const wrapper =
+      wrappers.get(listener) ??
+      ((/** @type {Event} */ event) => {
+        const { respondWith, waitUntil } = Object.getPrototypeOf(event);
+        define(event, {
+          respondWith: (/** @type {unknown} */ response) => respondWith.call(event, Promise.resolve(response).catch(failed)),
+          waitUntil: (/** @type {unknown} */ work) => waitUntil.call(event, Promise.resolve(work).catch(console.error)),
+        });
+        watched(listener)(event);
       });
-      watched(listener)(event);
-    });
     wrappers.set(listener, wrapper);
     return wrapper;
   };
   define(globalThis, {
-    addEventListener: /** @type {typeof add} */ ((/** @type {any[]} */ ...[type, listener, options]) => add.call(globalThis, type, wrap(type, listener), options)),
-    removeEventListener: /** @type {typeof remove} */ ((/** @type {any[]} */ ...[type, listener, options]) => remove.call(globalThis, type, wrap(type, listener), options)),
+    addEventListener: /** @type {typeof add} */ (
+      (/** @type {any[]} */ ...[type, listener, options]) => add.call(globalThis, type, wrap(type, listener), options)
+    ),
+    removeEventListener: /** @type {typeof remove} */ (
+      (/** @type {any[]} */ ...[type, listener, options]) => remove.call(globalThis, type, wrap(type, listener), options)
+    ),
   });
 }
 

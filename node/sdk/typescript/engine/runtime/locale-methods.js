@@ -8,13 +8,19 @@ const SPECIAL_CASING = /^(az|el|hy|lt|tr)(-|$)/i;
 /** The parts that are installed later replace the methods that the bundle uses. */
 export function install() {
   const methods = [
-    [Date, "toLocaleString"], [Date, "toLocaleDateString"], [Date, "toLocaleTimeString"],
-    [Number, "toLocaleString"], [BigInt, "toLocaleString"], [String, "localeCompare"],
+    [Date, "toLocaleString"],
+    [Date, "toLocaleDateString"],
+    [Date, "toLocaleTimeString"],
+    [Number, "toLocaleString"],
+    [BigInt, "toLocaleString"],
+    [String, "localeCompare"],
   ];
   for (const [{ prototype }, name] of /** @type {[Function, string][]} */ (methods)) {
-    define(prototype, { [name]() {
-      throw new TypeError(`${name} is not in this component, because the build found no use of it: call it by its name`);
-    } });
+    define(prototype, {
+      [name]() {
+        throw new TypeError(`${name} is not in this component, because the build found no use of it: call it by its name`);
+      },
+    });
   }
   for (const { prototype } of [Array, Object.getPrototypeOf(Uint8Array)]) define(prototype, { toLocaleString: joinElements });
   define(String.prototype, {

@@ -72,7 +72,8 @@ function splitSyllable(/** @type {string} */ character) {
 
 function joinSyllable(/** @type {string} */ first, /** @type {string} */ second) {
   const [a, b] = [first.charCodeAt(0), second.charCodeAt(0)];
-  if (/^[\u1100-\u1112][\u1161-\u1175]$/.test(first + second)) return String.fromCharCode(SYLLABLE + ((a - LEAD) * VOWELS + b - VOWEL) * TAILS);
+  if (/^[\u1100-\u1112][\u1161-\u1175]$/.test(first + second))
+    return String.fromCharCode(SYLLABLE + ((a - LEAD) * VOWELS + b - VOWEL) * TAILS);
   if (/^[\uac00-\ud7a3][\u11a8-\u11c2]$/.test(first + second) && (a - SYLLABLE) % TAILS === 0) return String.fromCharCode(a + b - TAIL);
   return undefined;
 }

@@ -19,17 +19,27 @@ async function bundle(context, files, plugins = []) {
   }
   const log = context.mock.method(console, "error", () => {});
   const { output, ...config } = configure(project, join(project, "world.wit"));
-  const build = await rolldown({ ...config, input: join(project, "src/main.ts"), cwd: join(project, "src"), plugins: [config.plugins, plugins] });
+  const build = await rolldown({
+    ...config,
+    input: join(project, "src/main.ts"),
+    cwd: join(project, "src"),
+    plugins: [config.plugins, plugins],
+  });
   const [{ code }, ...assets] = (await build.generate(output)).output;
   assert.deepEqual(assets, []);
   return { code, world: readFileSync(join(project, "world.wit"), "utf8"), warnings: log.mock.calls.map((call) => call.arguments[0]) };
 }
 
 test("a position in the bundle becomes one in the author's file, also after another plugin has changed it", async (context) => {
-  const { code } = await bundle(context, {
-    "src/main.ts": 'import { read } from "./ovens/read.ts";\nexport const value = () => read({});',
-    "src/ovens/read.ts": "interface Sample {\n  reading?: any;\n}\nexport function read(sample: Sample) {\n  return [/a/,\n    sample.reading.celsius];\n}",
-  }, [{ name: "rewrite", transform: (text) => text.replace("/a/", "/[a]/") }]);
+  const { code } = await bundle(
+    context,
+    {
+      "src/main.ts": 'import { read } from "./ovens/read.ts";\nexport const value = () => read({});',
+      "src/ovens/read.ts":
+        "interface Sample {\n  reading?: any;\n}\nexport function read(sample: Sample) {\n  return [/a/,\n    sample.reading.celsius];\n}",
+    },
+    [{ name: "rewrite", transform: (text) => text.replace("/a/", "/[a]/") }],
+  );
   const [table, offset] = JSON.parse(`[${/^__wattle\.traceErrors\((.*)\);$/m.exec(code)[1]}]`);
   const lines = code.split("\n");
   const line = lines.findIndex((text) => text.includes("sample.reading"));
@@ -43,7 +53,10 @@ test("only code that survives tree shaking adds to the prelude and the world", a
   const importing = (name) => bundle(context, { "src/main.ts": `export { ${name} } from "./library.js";`, "src/library.js": library });
   const [plain, deriving] = [await importing("twice"), await importing("derive")];
   assert.deepEqual([plain.world, plain.code.includes("SubtleCrypto")], ["world w { include s; }\n", false]);
-  assert.deepEqual([deriving.world, deriving.code.includes("SubtleCrypto")], ["world w { include s; import wattle:passwords/hashing@0.1.0; }", true]);
+  assert.deepEqual(
+    [deriving.world, deriving.code.includes("SubtleCrypto")],
+    ["world w { include s; import wattle:passwords/hashing@0.1.0; }", true],
+  );
 });
 
 test("a locale method that the build has not seen throws instead of ignoring its arguments", async (context) => {
@@ -63,9 +76,12 @@ test("the build warns of what the author's code needs and the engine lacks", asy
     ].join("\n"),
     "node_modules/library/index.js": "export const open = () => new XMLHttpRequest();",
   });
-  assert.deepEqual(warnings.map((text) => text.split(/ does not exist|\. A node/)[0]), [
-    "warning: src/main.ts:4: WebSocket",
-    "warning: src/main.ts:4: Intl.Segmenter",
-    "warning: a module of Node.js needs the interface jco:node/child-process@0.1.0",
-  ]);
+  assert.deepEqual(
+    warnings.map((text) => text.split(/ does not exist|\. A node/)[0]),
+    [
+      "warning: src/main.ts:4: WebSocket",
+      "warning: src/main.ts:4: Intl.Segmenter",
+      "warning: a module of Node.js needs the interface jco:node/child-process@0.1.0",
+    ],
+  );
 });

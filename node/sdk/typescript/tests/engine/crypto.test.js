@@ -27,13 +27,26 @@ async function copy(from, to, key, format) {
 const signers = [{ name: "Ed25519" }, ...["P-256", "P-384", "P-521"].map((namedCurve) => ({ name: "ECDSA", namedCurve, hash }))];
 for (const algorithm of signers) {
   test(`keys and signatures of ${algorithm.namedCurve ?? algorithm.name} are interchangeable`, async () => {
-    for (const [from, to] of [[reference, own], [own, reference]]) {
+    for (const [from, to] of [
+      [reference, own],
+      [own, reference],
+    ]) {
       const pair = await from.generateKey(algorithm, true, ["sign", "verify"]);
-      for (const [privateFormat, publicFormat] of [["jwk", "jwk"], ["pkcs8", "spki"]]) {
-        const [signer, verifier] = [await copy(from, to, pair.privateKey, privateFormat), await copy(from, to, pair.publicKey, publicFormat)];
+      for (const [privateFormat, publicFormat] of [
+        ["jwk", "jwk"],
+        ["pkcs8", "spki"],
+      ]) {
+        const [signer, verifier] = [
+          await copy(from, to, pair.privateKey, privateFormat),
+          await copy(from, to, pair.publicKey, publicFormat),
+        ];
         assert.ok(await from.verify(algorithm, pair.publicKey, await to.sign(algorithm, signer, data), data));
         const signature = await from.sign(algorithm, pair.privateKey, data);
-        const verdicts = [[signature, data], [signature, other], [signature.slice(1), data]].map((one) => to.verify(algorithm, verifier, ...one));
+        const verdicts = [
+          [signature, data],
+          [signature, other],
+          [signature.slice(1), data],
+        ].map((one) => to.verify(algorithm, verifier, ...one));
         assert.deepEqual(await Promise.all(verdicts), [true, false, false]);
       }
     }
@@ -41,8 +54,15 @@ for (const algorithm of signers) {
 }
 
 test("RSA accepts a signature, and no change of it", async () => {
-  const sizes = [[1024, "SHA-1"], [1025, "SHA-256"], [1030, "SHA-384"], [1024, "SHA-512"]];
-  for (const algorithm of ["RSA-PSS", "RSASSA-PKCS1-v1_5"].flatMap((name) => sizes.map(([modulusLength, hash]) => ({ ...rsa, name, modulusLength, hash })))) {
+  const sizes = [
+    [1024, "SHA-1"],
+    [1025, "SHA-256"],
+    [1030, "SHA-384"],
+    [1024, "SHA-512"],
+  ];
+  for (const algorithm of ["RSA-PSS", "RSASSA-PKCS1-v1_5"].flatMap((name) =>
+    sizes.map(([modulusLength, hash]) => ({ ...rsa, name, modulusLength, hash })),
+  )) {
     const pair = await reference.generateKey(algorithm, true, ["sign", "verify"]);
     const key = await copy(reference, own, pair.publicKey, algorithm.hash === "SHA-1" ? "spki" : "jwk");
     const signature = new Uint8Array(await reference.sign(algorithm, pair.privateKey, data));
@@ -73,7 +93,10 @@ test("derivations give the same bits", async () => {
   for (const salt of [data, new Uint8Array()]) {
     const derive = async (subtle) => {
       const key = await subtle.importKey("raw", other, "HKDF", false, ["deriveKey"]);
-      return subtle.exportKey("raw", await subtle.deriveKey({ name: "hkdf", hash, salt, info: data }, key, { name: "HMAC", hash }, true, ["sign"]));
+      return subtle.exportKey(
+        "raw",
+        await subtle.deriveKey({ name: "hkdf", hash, salt, info: data }, key, { name: "HMAC", hash }, true, ["sign"]),
+      );
     };
     assert.deepEqual(await derive(own), await derive(reference));
   }

@@ -11,7 +11,15 @@ import { choose } from "../../engine/runtime/locales.js";
 
 const zones = indexZones(trim(createRequire(import.meta.url)("moment-timezone/data/packed/latest.json")));
 const NAMES = ["UTC", "Europe/Berlin", "America/New_York", "Australia/Sydney", "Asia/Tokyo", "America/St_Johns"];
-const tablesOf = (locale) => JSON.parse(JSON.stringify(record(locale, [...NAMES, "Europe/Istanbul"].map((name) => zones.get(name.toLowerCase())))));
+const tablesOf = (locale) =>
+  JSON.parse(
+    JSON.stringify(
+      record(
+        locale,
+        [...NAMES, "Europe/Istanbul"].map((name) => zones.get(name.toLowerCase())),
+      ),
+    ),
+  );
 const create = (tables, options) => formatter(tables, zones, options, ["date", "time"], ["date"]);
 const english = tablesOf("en-US");
 
@@ -34,13 +42,26 @@ for (const locale of ["en-US", "de-DE", "ar-EG"]) {
     const tables = locale === "en-US" ? english : tablesOf(locale);
     for (let round = 0; round < 500; round++) {
       const [options, time] = [randomOptions(), Date.UTC(2012, 0) + below(2e9) * 199];
-      assert.equal(create(tables, options).format(time), new Intl.DateTimeFormat(locale, options).format(time), JSON.stringify([options, time]));
+      assert.equal(
+        create(tables, options).format(time),
+        new Intl.DateTimeFormat(locale, options).format(time),
+        JSON.stringify([options, time]),
+      );
     }
   });
 }
 
 test("a clock changes at the same millisecond, also long ago and far ahead", () => {
-  const options = { era: "short", year: "numeric", month: "2-digit", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZone: "europe/berlin" };
+  const options = {
+    era: "short",
+    year: "numeric",
+    month: "2-digit",
+    day: "2-digit",
+    hour: "2-digit",
+    minute: "2-digit",
+    second: "2-digit",
+    timeZone: "europe/berlin",
+  };
   const [own, reference] = [create(english, options), new Intl.DateTimeFormat("en-US", options)];
   assert.deepEqual(own.resolvedOptions(), { ...reference.resolvedOptions() });
   for (const change of ["2026-10-25T01:00Z", "1893-03-31T23:06:32Z", "2100-03-28T01:00Z", "-000043-03-15T00:00Z"].map(Date.parse)) {
@@ -49,7 +70,14 @@ test("a clock changes at the same millisecond, also long ago and far ahead", () 
 });
 
 test("what the tables lack is an error", () => {
-  const lacking = [{ timeZone: "Mars/Olympus" }, { calendar: "hebrew" }, { numberingSystem: "arab" }, { dayPeriod: "long" }, { timeZoneName: "longGeneric" }, { month: "x" }];
+  const lacking = [
+    { timeZone: "Mars/Olympus" },
+    { calendar: "hebrew" },
+    { numberingSystem: "arab" },
+    { dayPeriod: "long" },
+    { timeZoneName: "longGeneric" },
+    { month: "x" },
+  ];
   for (const options of [...lacking, { era: "long", day: "numeric" }]) assert.throws(() => create(english, options), RangeError);
   assert.throws(() => create(english, { dateStyle: "long", hour: "numeric" }), TypeError);
   // The zone had the same offset then, under another name.
@@ -60,6 +88,13 @@ test("what the tables lack is an error", () => {
 
 test("a locale without data is replaced only by the caller's own fallback", () => {
   const supported = ["en-US", "de"];
-  assert.deepEqual([undefined, "DE-u-nu-latn", ["fr", "de"]].map((locales) => choose(locales, supported)), [["en-US", ""], ["de", "-u-nu-latn"], ["de", ""]]);
+  assert.deepEqual(
+    [undefined, "DE-u-nu-latn", ["fr", "de"]].map((locales) => choose(locales, supported)),
+    [
+      ["en-US", ""],
+      ["de", "-u-nu-latn"],
+      ["de", ""],
+    ],
+  );
   assert.throws(() => choose("de-AT", supported), /package\.json/);
 });

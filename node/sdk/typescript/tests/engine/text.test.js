@@ -19,13 +19,19 @@ test("all forms of normalization agree", () => {
   const single = [tables.canonical, tables.compatible, tables.composed].flatMap(Object.keys);
   const mixed = texts([..."aesΑωéạṩ가각\u1100\u1161\u11a8\u0301\u0307\u0323\u0328\u031b\u0345\u0344\u0f73\u0b47\u0b3e"], 5000);
   for (const text of [...single, ...mixed, ...texts(["a", ...Object.keys(tables.ranks)], 5000)]) {
-    for (const form of ["NFC", "NFD", "NFKC", "NFKD"]) assert.equal(normalize(text, form, tables), text.normalize(form), `${form} of ${escape(text)}`);
+    for (const form of ["NFC", "NFD", "NFKC", "NFKD"])
+      assert.equal(normalize(text, form, tables), text.normalize(form), `${form} of ${escape(text)}`);
   }
 });
 
 test("strings compare as in Node.js", () => {
   const ascii = Array.from({ length: 95 }, (_, index) => String.fromCharCode(32 + index));
-  const alphabets = [[...ascii, ..."\t\n–—¡¿’«»§¶°©®±÷×¬¢£¥€"], [..."aAeEsSoOäÄéèßẞæÆœøØöǫơ"], [..."a0019 .é"], [..."aáàăâǎåäãȧąāảạőşșłđld"]];
+  const alphabets = [
+    [...ascii, ..."\t\n–—¡¿’«»§¶°©®±÷×¬¢£¥€"],
+    [..."aAeEsSoOäÄéèßẞæÆœøØöǫơ"],
+    [..."a0019 .é"],
+    [..."aáàăâǎåäãȧąāảạőşșłđld"],
+  ];
   for (const options of [{}, { numeric: true }, { sensitivity: "base" }, { sensitivity: "accent" }, { sensitivity: "case" }]) {
     const [own, reference] = [collator("de", options), new Intl.Collator("de", options)];
     for (const alphabet of alphabets) {
@@ -40,12 +46,17 @@ test("strings compare as in Node.js", () => {
 
 test("an order that is not implemented is an error", () => {
   for (const locale of ["sv", "es-ES", "fr-CA", "de-u-co-phonebk"]) assert.throws(() => collator(locale), RangeError);
-  for (const options of [{ caseFirst: "upper" }, { ignorePunctuation: true }, { sensitivity: "x" }]) assert.throws(() => collator("en", options), RangeError);
+  for (const options of [{ caseFirst: "upper" }, { ignorePunctuation: true }, { sensitivity: "x" }])
+    assert.throws(() => collator("en", options), RangeError);
   assert.throws(() => collator().compare("李", "王"), RangeError);
 });
 
 test("property escapes match the same after their expansion", () => {
-  const patterns = [["\\p{L}+", "gu"], ["[^\\P{Lu}\\]]|\\\\p\\{L\\}", "gu"], ["[\\p{L}--[\\p{Script=Greek}]]", "gv"]];
+  const patterns = [
+    ["\\p{L}+", "gu"],
+    ["[^\\P{Lu}\\]]|\\\\p\\{L\\}", "gu"],
+    ["[\\p{L}--[\\p{Script=Greek}]]", "gv"],
+  ];
   const classes = properties(patterns.map(([pattern]) => pattern));
   const text = "aÄ] Ωω 李𠮷 \\p{L} 1😀\ud800";
   for (const [pattern, flags] of patterns) {

@@ -9,7 +9,10 @@ import { failure, state } from "./state.js";
 /** @typedef {{ name: string, published: number, draft?: import("./outbox.js").Tables }} Savepoint */
 
 // A project without SQL does not install it.
-const sqlite = await import("sql.js").then((module) => module.default(), () => undefined);
+const sqlite = await import("sql.js").then(
+  (module) => module.default(),
+  () => undefined,
+);
 
 /** A parameter, or a literal or comment, in which `$1` is none. */
 const TOKEN = /'[^']*'|"[^"]*"|`[^`]*`|--.*|\/\*[^]*?\*\/|[$?](\d+)(?:::\w+)?|(\?|[:@$]\w+)/g;

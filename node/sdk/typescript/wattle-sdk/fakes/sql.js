@@ -79,7 +79,8 @@ export class Connection {
   }
 
   #begin(/** @type {Database} */ database, /** @type {object} */ owner) {
-    if (database.owner === this) throw failure("refused", "a transaction is already open on this connection: end it first, or use SAVEPOINT");
+    if (database.owner === this)
+      throw failure("refused", "a transaction is already open on this connection: end it first, or use SAVEPOINT");
     this.#usable(database).begin(owner);
     this.#isImplicit = false;
     this.#failed = undefined;

@@ -19,7 +19,11 @@ export function send(/** @type {string} */ id, /** @type {Frame} */ { val }) {
 }
 
 export function close(/** @type {string} */ id, /** @type {number} */ code, /** @type {string} */ reason) {
-  const isAllowed = [[1000, 1003], [1007, 1013], [3000, 4999]].some(([first, last]) => first <= code && code <= last);
+  const isAllowed = [
+    [1000, 1003],
+    [1007, 1013],
+    [3000, 4999],
+  ].some(([first, last]) => first <= code && code <= last);
   if (!isAllowed) throw failure("invalid", `${code} is not a close code: use 1000 to 1003, 1007 to 1013, or 3000 to 4999`);
   checkSize("the reason", reason, MAX_REASON);
   open(id).isClosed = true;

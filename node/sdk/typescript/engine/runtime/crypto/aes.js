@@ -24,7 +24,8 @@ export function install() {
  */
 function add(mode, usages, cipher) {
   /** @type {(direction: keyof Cipher) => Operation} */
-  const operation = (direction) => (parameters, key, data) => failingAs("OperationError", () => cipher(secretOf(key), parameters)[direction](data));
+  const operation = (direction) => (parameters, key, data) =>
+    failingAs("OperationError", () => cipher(secretOf(key), parameters)[direction](data));
   algorithms.set(`AES-${mode}`, {
     usages,
     bits: ({ length }) => checked(length, "OperationError"),

@@ -46,7 +46,8 @@ export function install() {
     usages: ["sign", "verify"],
     jose: () => "Ed25519",
     sign: (_, key, data) => ed25519.sign(data, fromBase64(materialOf(key).d)),
-    verify: (_, key, data, signature) => signature.length === 64 && ed25519.verify(signature, data, fromBase64(materialOf(key).x), { zip215: false }),
+    verify: (_, key, data, signature) =>
+      signature.length === 64 && ed25519.verify(signature, data, fromBase64(materialOf(key).x), { zip215: false }),
   });
   algorithms.set("X25519", {
     ...octetKeys("X25519", x25519, "06032b656e"),
@@ -115,7 +116,8 @@ function octetKeys(crv, curve, identifier) {
   const pair = (/** @type {Bytes} */ secret) => ({ kty: "OKP", crv, x: toBase64(curve.getPublicKey(secret)), d: toBase64(secret) });
   return {
     describe(jwk) {
-      if (jwk.kty !== "OKP" || jwk.crv !== crv || fromBase64(jwk.x).length !== 32) throw failure("DataError", `the key is not one of ${crv}`);
+      if (jwk.kty !== "OKP" || jwk.crv !== crv || fromBase64(jwk.x).length !== 32)
+        throw failure("DataError", `the key is not one of ${crv}`);
       checkPair(jwk, fromBase64(jwk.x), curve.getPublicKey);
       return {};
     },
@@ -125,7 +127,9 @@ function octetKeys(crv, curve, identifier) {
       return format === "pkcs8" ? pair(contents(key)[0]) : { kty: "OKP", crv, x: toBase64(key) };
     },
     encode(format, { x, d }) {
-      return format === "raw" ? fromBase64(x) : wrap(format, format === "spki" ? fromBase64(x) : element(OCTETS, fromBase64(d)), identifier);
+      return format === "raw"
+        ? fromBase64(x)
+        : wrap(format, format === "spki" ? fromBase64(x) : element(OCTETS, fromBase64(d)), identifier);
     },
   };
 }
@@ -146,7 +150,8 @@ function agreement(agree) {
     const [own, other] = [materialOf(key), materialOf(parameters.public)];
     if (other.d !== undefined || other.crv !== own.crv) throw failure("InvalidAccessError", `"public" must be a public key of ${own.crv}`);
     const secret = failingAs("OperationError", () => agree(own, other));
-    if (bits !== undefined && bits > secret.length * 8) throw failure("OperationError", `${own.crv} gives at most ${secret.length * 8} bits`);
+    if (bits !== undefined && bits > secret.length * 8)
+      throw failure("OperationError", `${own.crv} gives at most ${secret.length * 8} bits`);
     return secret.slice(0, bits === undefined ? undefined : bits / 8);
   };
 }

@@ -14,7 +14,8 @@ export const [INTEGER, BITS, OCTETS, SEQUENCE] = [0x02, 0x03, 0x04, 0x30];
  */
 export function unwrap(format, bytes, identifier) {
   const [algorithm, key] = sequence(bytes).slice(format === "pkcs8" ? 1 : 0);
-  if (!key || toHex(algorithm) !== identifier) throw failure("DataError", `the key is not in the format ${format}, or belongs to another algorithm`);
+  if (!key || toHex(algorithm) !== identifier)
+    throw failure("DataError", `the key is not in the format ${format}, or belongs to another algorithm`);
   // A bit string starts with the number of its unused bits.
   return format === "pkcs8" ? key : key.slice(1);
 }
@@ -35,7 +36,7 @@ export function sequence(/** @type {Bytes} */ bytes) {
 /** The contents of consecutive elements. */
 export function contents(/** @type {Bytes} */ bytes) {
   const found = [];
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const first = bytes[at + 1];
     const start = at + 2 + (first < 0x80 ? 0 : first - 0x80);
     at = start + (first < 0x80 ? first : parseInt(toHex(bytes.subarray(at + 2, start)), 16));

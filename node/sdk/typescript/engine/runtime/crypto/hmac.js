@@ -14,7 +14,8 @@ algorithms.set("HMAC", {
   jose: ({ hash }) => `HS${hash.name.slice(4)}`,
   describe(jwk, parameters) {
     const length = fromBase64(jwk.k).length * 8;
-    if (length === 0 || length !== (parameters.length ?? length)) throw failure("DataError", `the key has ${length} bits, which is not the expected length`);
+    if (length === 0 || length !== (parameters.length ?? length))
+      throw failure("DataError", `the key has ${length} bits, which is not the expected length`);
     return { hash: hashOf(parameters), length };
   },
   sign: (_, key, data) => mac(key.algorithm.hash, secretOf(key), data),
@@ -27,7 +28,8 @@ algorithms.set("HKDF", {
   async derive(parameters, key, bits) {
     const [hash, salt, info] = [hashOf(parameters), bytesOf(parameters.salt), bytesOf(parameters.info)];
     const size = HASH_SIZES[hash.name];
-    if (bits === undefined || bits / 8 > MAX_BLOCKS * size) throw failure("OperationError", `HKDF needs a length of at most ${MAX_BLOCKS * size * 8} bits`);
+    if (bits === undefined || bits / 8 > MAX_BLOCKS * size)
+      throw failure("OperationError", `HKDF needs a length of at most ${MAX_BLOCKS * size * 8} bits`);
     const extracted = await mac(hash, salt.length > 0 ? salt : new Uint8Array(size), secretOf(key));
     /** @type {Bytes[]} */
     const blocks = [];

@@ -112,12 +112,16 @@ export function concat(/** @type {ArrayLike<number>[]} */ ...parts) {
 }
 
 export function toBase64(/** @type {Uint8Array} */ bytes) {
-  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""))
+    .replaceAll("+", "-")
+    .replaceAll("/", "_")
+    .replaceAll("=", "");
 }
 
 /** @returns {Bytes} */
 export function fromBase64(/** @type {unknown} */ text) {
-  if (typeof text !== "string" || !/^[\w-]*=*$/.test(text)) throw failure("DataError", "a member of the key is missing, or is not Base64url");
+  if (typeof text !== "string" || !/^[\w-]*=*$/.test(text))
+    throw failure("DataError", "a member of the key is missing, or is not Base64url");
   return Uint8Array.from(atob(text.replaceAll("-", "+").replaceAll("_", "/")), (character) => character.charCodeAt(0));
 }
 

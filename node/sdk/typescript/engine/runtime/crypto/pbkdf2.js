@@ -9,7 +9,11 @@ export function install() {
     usages: ["deriveBits", "deriveKey"],
     describe: () => ({}),
     derive(parameters, key, bits) {
-      const [digest, salt, iterations] = [hashOf(parameters).name.replace("SHA-", "sha"), bytesOf(parameters.salt), Number(parameters.iterations)];
+      const [digest, salt, iterations] = [
+        hashOf(parameters).name.replace("SHA-", "sha"),
+        bytesOf(parameters.salt),
+        Number(parameters.iterations),
+      ];
       // The bindings would wrap other numbers around.
       if (iterations !== iterations >>> 0) throw new TypeError(`the iterations must be a whole number of 32 bits, but are ${iterations}`);
       if (bits === undefined || bits !== bits >>> 0) throw failure("OperationError", "PBKDF2 needs a length");

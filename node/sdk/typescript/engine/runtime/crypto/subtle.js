@@ -29,10 +29,13 @@ export const subtle = {
     }
     const key = create(pick(data, MEMBERS), parameters, extractable, usages);
     const alg = algorithm.jose?.(key.algorithm);
-    if (alg && data.alg && data.alg !== alg && !(alg === "Ed25519" && data.alg === "EdDSA")) throw failure("DataError", `the key is for ${data.alg}, not ${alg}`);
-    if (data.use && usages.length > 0 && data.use !== (algorithm.verify ? "sig" : "enc")) throw failure("DataError", `the key's "use" is ${data.use}`);
+    if (alg && data.alg && data.alg !== alg && !(alg === "Ed25519" && data.alg === "EdDSA"))
+      throw failure("DataError", `the key is for ${data.alg}, not ${alg}`);
+    if (data.use && usages.length > 0 && data.use !== (algorithm.verify ? "sig" : "enc"))
+      throw failure("DataError", `the key's "use" is ${data.use}`);
     if (data.ext === false && extractable) throw failure("DataError", 'the key\'s "ext" forbids extracting it');
-    if (data.key_ops && usages.some((usage) => !data.key_ops.includes(usage))) throw failure("DataError", `the key's "key_ops" are only ${data.key_ops}`);
+    if (data.key_ops && usages.some((usage) => !data.key_ops.includes(usage)))
+      throw failure("DataError", `the key's "key_ops" are only ${data.key_ops}`);
     return key;
   },
 
@@ -55,10 +58,23 @@ export const subtle = {
     const [{ bits }, parameters] = find(identifier, "describe");
     if (bits) return create(secret(crypto.getRandomValues(new Uint8Array(wholeBytes(bits(parameters))))), parameters, extractable, usages);
     const jwk = find(identifier, "generate")[0].generate(parameters);
-    const publicJwk = pick(jwk, MEMBERS.filter((member) => member !== "d"));
+    const publicJwk = pick(
+      jwk,
+      MEMBERS.filter((member) => member !== "d"),
+    );
     return {
-      publicKey: create(publicJwk, parameters, true, usages.filter((usage) => PUBLIC_USAGES.includes(usage))),
-      privateKey: create(jwk, parameters, extractable, usages.filter((usage) => !PUBLIC_USAGES.includes(usage))),
+      publicKey: create(
+        publicJwk,
+        parameters,
+        true,
+        usages.filter((usage) => PUBLIC_USAGES.includes(usage)),
+      ),
+      privateKey: create(
+        jwk,
+        parameters,
+        extractable,
+        usages.filter((usage) => !PUBLIC_USAGES.includes(usage)),
+      ),
     };
   },
 
@@ -89,13 +105,23 @@ export const subtle = {
   /** @type {(format: string, key: CryptoKey, wrapper: CryptoKey, identifier: Identifier) => Promise<ArrayBuffer>} */
   async wrapKey(format, key, wrapper, identifier) {
     const exported = await subtle.exportKey(format, key);
-    return transform("encrypt", "wrapKey", identifier, wrapper, format === "jwk" ? new TextEncoder().encode(JSON.stringify(exported)) : exported);
+    return transform(
+      "encrypt",
+      "wrapKey",
+      identifier,
+      wrapper,
+      format === "jwk" ? new TextEncoder().encode(JSON.stringify(exported)) : exported,
+    );
   },
 
   /** @type {(format: string, data: unknown, wrapper: CryptoKey, identifier: Identifier, ...key: [Identifier, boolean, string[]]) => Promise<CryptoKey>} */
   async unwrapKey(format, data, wrapper, identifier, ...key) {
     const bytes = await transform("decrypt", "unwrapKey", identifier, wrapper, data);
-    return subtle.importKey(format, format === "jwk" ? failingAs("DataError", () => JSON.parse(new TextDecoder().decode(bytes))) : bytes, ...key);
+    return subtle.importKey(
+      format,
+      format === "jwk" ? failingAs("DataError", () => JSON.parse(new TextDecoder().decode(bytes))) : bytes,
+      ...key,
+    );
   },
 };
 
@@ -109,7 +135,8 @@ export const subtle = {
 function find(identifier, operation) {
   const given = typeof identifier === "string" ? { name: identifier } : identifier;
   const [name, algorithm] = [...algorithms].find(([name]) => name.toUpperCase() === String(given.name).toUpperCase()) ?? [];
-  if (!algorithm) throw failure("NotSupportedError", `the algorithm ${given.name} is not supported, or the build has not found its name in a string`);
+  if (!algorithm)
+    throw failure("NotSupportedError", `the algorithm ${given.name} is not supported, or the build has not found its name in a string`);
   if (!algorithm[operation]) throw failure("NotSupportedError", `${name} does not support the operation "${operation}" in a component`);
   const hash = given.hash && String(given.hash.name ?? given.hash).toUpperCase();
   if (hash && !Object.hasOwn(HASH_SIZES, hash)) throw failure("NotSupportedError", `the hash function ${hash} is not supported`);
@@ -127,7 +154,8 @@ function find(identifier, operation) {
 function allow(operation, usage, identifier, key) {
   const found = find(identifier, operation);
   materialOf(key);
-  if (key.algorithm.name !== found[1].name) throw failure("InvalidAccessError", `the key is for ${key.algorithm.name}, not ${found[1].name}`);
+  if (key.algorithm.name !== found[1].name)
+    throw failure("InvalidAccessError", `the key is for ${key.algorithm.name}, not ${found[1].name}`);
   if (!key.usages.includes(usage)) throw failure("InvalidAccessError", `the key's usages do not include ${usage}`);
   return found;
 }
@@ -148,15 +176,19 @@ async function derive(usage, identifier, key, bits) {
 /** @type {(jwk: Jwk, parameters: Parameters, extractable: boolean, usages: string[]) => CryptoKey} */
 function create(jwk, parameters, extractable, usages) {
   const [algorithm] = find(parameters, "describe");
-  if ((jwk.kty === "oct") === Boolean(algorithm.decode)) throw failure("DataError", `a key of the type ${jwk.kty} is not one of ${parameters.name}`);
+  if ((jwk.kty === "oct") === Boolean(algorithm.decode))
+    throw failure("DataError", `a key of the type ${jwk.kty} is not one of ${parameters.name}`);
   if (jwk.kty === "oct") fromBase64(jwk.k);
   const members = algorithm.describe(jwk, parameters);
-  const key = new CryptoKey(jwk, /** @type {Parameters} */ ({ name: parameters.name, ...members }), Boolean(extractable), [...new Set(usages)]);
+  const key = new CryptoKey(jwk, /** @type {Parameters} */ ({ name: parameters.name, ...members }), Boolean(extractable), [
+    ...new Set(usages),
+  ]);
   const allowed = algorithm.usages.filter((usage) => key.type === "secret" || PUBLIC_USAGES.includes(usage) === (key.type === "public"));
   if (key.usages.some((usage) => !allowed.includes(usage)) || (key.usages.length === 0 && key.type !== "public")) {
     throw failure("SyntaxError", `the usages of a ${key.type} key of ${parameters.name} must be among [${allowed.join(", ")}]`);
   }
-  if (extractable && key.type === "secret" && !algorithm.bits) throw failure("SyntaxError", `a key of ${parameters.name} can't be extractable`);
+  if (extractable && key.type === "secret" && !algorithm.bits)
+    throw failure("SyntaxError", `a key of ${parameters.name} can't be extractable`);
   return key;
 }
 
@@ -171,7 +203,8 @@ function pick(/** @type {Jwk} */ jwk, /** @type {string[]} */ members) {
 }
 
 function checkFormat(/** @type {string} */ format) {
-  if (!["raw", "jwk", "spki", "pkcs8"].includes(format)) throw new TypeError(`the format must be raw, jwk, spki or pkcs8, but is ${format}`);
+  if (!["raw", "jwk", "spki", "pkcs8"].includes(format))
+    throw new TypeError(`the format must be raw, jwk, spki or pkcs8, but is ${format}`);
 }
 
 function wholeBytes(/** @type {number} */ bits) {
