@@ -7,6 +7,7 @@ mod base64_wire;
 mod client;
 mod facts;
 pub mod from_manifest;
+pub mod https;
 mod if_known;
 mod json_lines;
 mod names;

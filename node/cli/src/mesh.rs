@@ -17,6 +17,7 @@ use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::harden::Harden;
+use super::https::Https;
 use super::operator::{causal_context, put};
 use super::output::{print, print_outcome, rfc3339};
 use super::revoke::replacement::member_id;
@@ -38,6 +39,7 @@ pub(super) enum MeshVerb {
     Renewer(Renewer),
     /// Turn on the checks that confine the thief of a machine to its site.
     Harden(Harden),
+    Https(Box<Https>),
     Rotate(Rotate),
     Upgrade(Box<UpgradeArgs>),
     /// Show which failures of machines and lines the apps survive.
@@ -106,6 +108,7 @@ impl MeshVerb {
             Self::Renew(verb) => verb.run().await,
             Self::Renewer(verb) => verb.run().await,
             Self::Harden(verb) => verb.run().await,
+            Self::Https(verb) => verb.run().await,
             Self::Rotate(verb) => verb.run().await,
             Self::Upgrade(verb) => verb.run().await,
             Self::Survive(verb) => verb.run().await,

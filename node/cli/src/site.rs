@@ -6,6 +6,7 @@ mod close;
 mod confirm;
 mod export;
 pub(crate) mod flag;
+mod gateways;
 mod import;
 mod lookalike;
 mod ls;
@@ -35,6 +36,8 @@ pub(super) enum SiteVerb {
     Ls(ls::Ls),
     /// Show a site, its values and each of its machines, also those that are off.
     Show(show::Show),
+    /// Show the URL of a site, the machine that has its address, and its certificate.
+    Gateways(gateways::Gateways),
     /// Set values of a site, which apps read with `{ from_site = "NAME" }`.
     Set(set::Set),
     /// Remove values of a site, so that the apps' defaults apply.
@@ -69,6 +72,7 @@ impl SiteVerb {
         match self {
             Self::Ls(verb) => verb.run().await,
             Self::Show(verb) => verb.run().await,
+            Self::Gateways(verb) => verb.run().await,
             Self::Set(verb) => verb.run().await,
             Self::Unset(verb) => verb.run().await,
             Self::Import(verb) => verb.run().await,

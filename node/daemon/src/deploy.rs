@@ -6,6 +6,7 @@ mod apply;
 mod downgrade;
 mod elected_stores;
 mod groups;
+mod https;
 mod hubs;
 mod migrations;
 mod new_stores;
@@ -41,6 +42,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
 use wattle_node_stores::admin::StoreAdmin;
 
+pub(crate) use self::https::root_recipients;
 pub(crate) use self::apply::ApplyError;
 pub(crate) use self::signer::{Drafts, Signer};
 pub(crate) use self::versions::counts_versions;

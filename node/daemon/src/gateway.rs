@@ -5,13 +5,16 @@ mod clients;
 mod connection;
 mod disconnect;
 mod forwarded;
+mod issuer;
 mod refusal;
 mod request;
 mod request_head;
 mod requests;
+mod site;
 mod socket;
 mod tls;
 mod websocket;
+mod well_known;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,8 +32,11 @@ pub use self::certificate::CertificateFiles;
 use self::clients::{Clients, OverLimit};
 use self::connection::Server;
 use self::forwarded::Proxies;
+pub(crate) use self::issuer::issue_certificates;
 use self::refusal::Refusals;
 pub(crate) use self::request::RequestHandler;
+pub(crate) use self::site::SiteGateway;
+use self::site::{Listeners, OwnListener};
 use self::tls::{Renewal, Tls};
 pub(crate) use self::websocket::WebSocketServer;
 
@@ -104,6 +110,10 @@ impl Gateway {
 
     /// Serves until `stop`, then finishes the requests under way.
     pub(crate) async fn serve(self, handler: Arc<RequestHandler>, stop: CancellationToken) {
+        let own = [(self.http(), false), (self.https(), true)].into_iter();
+        let own = own.filter_map(|(at, https)| Some(OwnListener { address: at.ok()??, https }));
+        let site = Listeners::new(Arc::clone(&handler.site), own.collect());
+
         let Self { http, https, options } = self;
         let GatewayOptions { timeout, idle, proxies, .. } = options;
         let proxies = Arc::new(Proxies::new(proxies));
@@ -129,7 +139,9 @@ impl Gateway {
             }
         };
         tokio::select! {
-            ((), (), ()) = async { tokio::join!(http, https, websockets.follow_routes()) } => {}
+            ((), (), (), ()) = async {
+                tokio::join!(http, https, site.run(&entrance), websockets.follow_routes())
+            } => {}
             () = stop.cancelled() => {}
         }
         entrance.open.close();

@@ -47,7 +47,7 @@ use crate::bundles::{
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
 use crate::deploy::Deployer;
 use crate::exporters::MetricSources;
-use crate::gateway::{GatewayOptions, RequestHandler, WebSocketServer};
+use crate::gateway::{GatewayOptions, RequestHandler, SiteGateway, WebSocketServer};
 use crate::inbound::InboundDispatcher;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
@@ -70,6 +70,7 @@ pub(crate) struct Node {
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) data: DataAccess,
     pub(crate) router: Arc<CallRouter>,
+    pub(crate) site_gateway: Arc<SiteGateway>,
     pub(crate) outbox: OutboxAdmin,
     pub(crate) questions: Arc<QuestionService>,
     pub(crate) bundles: Arc<Bundles>,
@@ -152,7 +153,7 @@ impl Node {
         let former = data_dir.other_opening_keys()?.into_iter().map(Arc::new);
         let keys: Vec<_> = [Arc::clone(key)].into_iter().chain(former).collect();
         let bundle_keys = keys.clone();
-        let alert_keys = Secrets::new(keys.clone());
+        let (alert_keys, gateway_keys) = (Secrets::new(keys.clone()), Secrets::new(keys.clone()));
         let cache = CacheConfig {
             directory: data_dir.code_cache(),
             limit: CacheConfig::LIMIT,
@@ -272,6 +273,7 @@ impl Node {
             tracer.clone(),
             logs.clone(),
         ));
+        let site_gateway = Arc::new(SiteGateway::new(state.clone(), router.clone(), gateway_keys));
         let outbox = OutboxAdmin {
             state: state.clone(),
             providers: providers.clone(),
@@ -300,6 +302,7 @@ impl Node {
             running.clone(),
             logs.clone(),
             log_copies.clone(),
+            site_gateway.clone(),
             Reserve::of(data_dir.root()),
         ));
         let spool = data_dir.bundles().join("spool");
@@ -422,6 +425,7 @@ impl Node {
             stores,
             data,
             router,
+            site_gateway,
             outbox,
             questions,
             bundles,
@@ -454,6 +458,7 @@ impl Node {
         RequestHandler {
             state: self.state.clone(),
             router: self.router.clone(),
+            site: self.site_gateway.clone(),
             tracer: self.tracer.clone(),
             websockets: WebSocketServer::new(self.state.clone(), self.router.clone(), options),
         }

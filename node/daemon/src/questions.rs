@@ -42,6 +42,7 @@ use crate::api::FROM_SOCKET;
 use crate::apps::call_stats;
 use crate::bundles::LogCopies;
 use crate::calls::CallAuthorizer;
+use crate::gateway::SiteGateway;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
 use crate::telemetry::Logs;
@@ -81,6 +82,7 @@ pub(crate) struct QuestionService {
     running: Arc<Running>,
     logs: Arc<Logs>,
     log_copies: LogCopies,
+    gateway: Arc<SiteGateway>,
     reserve: Reserve,
 }
 
@@ -97,6 +99,7 @@ impl QuestionService {
         running: Arc<Running>,
         logs: Arc<Logs>,
         log_copies: LogCopies,
+        gateway: Arc<SiteGateway>,
         reserve: Reserve,
     ) -> Self {
         Self {
@@ -110,6 +113,7 @@ impl QuestionService {
             running,
             logs,
             log_copies,
+            gateway,
             reserve,
         }
     }
@@ -148,6 +152,9 @@ impl QuestionService {
             Kind::Calls => Ok(self.answer_calls(question)),
             Kind::PeerCalls => Ok(self.answer_peer_calls()),
             Kind::Machine => Ok(self.answer_machine()),
+            Kind::Gateway => {
+                Ok(BodyStream::new(futures::stream::iter([json_line(&self.gateway.describe())])))
+            }
             Kind::Stores => Ok(self.stores.answer_stores(question)),
             Kind::CheckStores => Ok(self.stores.answer_check(question)),
             Kind::Repair => Ok(self.stores.answer_repair(question)),

@@ -5,6 +5,7 @@ mod catch_up;
 mod certificates;
 mod followers;
 mod hardened;
+mod https;
 mod journal;
 mod messages;
 mod new_site;

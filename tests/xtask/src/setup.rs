@@ -19,6 +19,7 @@ const FOR_TESTS: &[(&str, &str)] = &[
     ("fusefat", "fusefat"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
+    ("keepalived", "keepalived"),
     ("mkfs.vfat", "dosfstools"),
     ("nft", "nftables"),
 ];

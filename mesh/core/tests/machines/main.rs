@@ -6,6 +6,7 @@
 
 mod cells;
 mod consensus;
+mod gateways;
 mod hole_punching;
 mod links;
 mod membership;

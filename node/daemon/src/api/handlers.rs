@@ -38,6 +38,7 @@ use crate::bundles::Bundles;
 use crate::calls::CallRouter;
 use crate::deploy::{ApplyError, Deployer, Signer};
 use crate::exporters::{self, MetricSources};
+use crate::gateway::SiteGateway;
 use crate::node::Node;
 use crate::outbox::OutboxAdmin;
 use crate::problems::Problems;
@@ -53,6 +54,7 @@ mod bundles;
 mod commands;
 mod config;
 pub(super) mod describe;
+mod gateways;
 mod hardening;
 mod history;
 mod lines;
@@ -102,6 +104,7 @@ extractable! {
     providers: Arc<ProviderHost>,
     stores: Arc<StoreAdmin>,
     router: Arc<CallRouter>,
+    site_gateway: Arc<SiteGateway>,
     outbox: OutboxAdmin,
     questions: Arc<QuestionService>,
     bundles: Arc<Bundles>,
@@ -172,6 +175,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .merge(more)
         .merge(alerts::routes())
         .merge(bundles::routes())
+        .merge(gateways::routes())
         .merge(messages::routes())
         .merge(secrets::routes())
         .merge(sites::routes())
@@ -335,6 +339,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         ApplyError::RouteTaken { .. }
         | ApplyError::Private(_)
         | ApplyError::Hubs(_)
+        | ApplyError::Https(_)
         | ApplyError::Store(_)
         | ApplyError::Release(_)
         | ApplyError::Changed { .. }

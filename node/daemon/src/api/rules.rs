@@ -76,7 +76,9 @@ impl<'a> RouteRule<'a> {
             | ("GET", ["apps", _, "record"] | ["history" | "secrets", ..])
             | ("GET", ["publishers", _, "uses"] | ["operators", _, "records"])
             | ("GET", ["sites"] | ["sites", "values" | "hardening"] | ["sites", _, "machines"])
-            | ("GET", ["problems"] | ["outbox"] | ["outbox", "holders"]) => Self::keyless(Viewer),
+            | ("GET", ["problems" | "https-root"] | ["outbox"] | ["outbox", "holders"]) => {
+                Self::keyless(Viewer)
+            }
 
             // Data and messages.
             ("GET", ["outbox", "parked"]) => Self::everywhere(Viewer),
@@ -109,15 +111,18 @@ impl<'a> RouteRule<'a> {
             ("PATCH", ["sites"])
             | ("POST", ["sites", "check"] | ["sites", "hardening", "check"])
             | ("GET", ["alerts"])
+            | ("PUT", ["https-root"])
             | ("PUT" | "DELETE", ["alerts", _] | ["silences", ..])
             | ("PUT" | "DELETE", ["offline-sites", _]) => Self::keyless(Admin),
             ("POST", ["operators"]) => Self::keyless(Needs::Invitation),
             ("GET" | "POST", ["papers"]) | ("GET", ["papers", _]) => Self::keyless(Owner),
 
             // The care of the machine. A diagnosis dials peers, which costs money on a metered line.
-            ("POST", ["diagnosis" | "leave"] | ["bundles", "pack" | "check" | "take"]) => {
-                Self::keyless(Admin)
-            }
+            (
+                "POST",
+                ["diagnosis" | "leave" | "floating-addresses"]
+                | ["bundles", "pack" | "check" | "take"],
+            ) => Self::keyless(Admin),
             _ => return None,
         })
     }
@@ -213,6 +218,7 @@ mod tests {
             ("PUT", "/v1/offline-sites/ship"),
             ("GET", "/v1/alerts"),
             ("PUT", "/v1/alerts/chat"),
+            ("PUT", "/v1/https-root"),
             ("POST", "/v1/alerts/chat/test"),
             ("PUT", "/v1/silences/site-silent/north"),
             ("GET", "/v1/calls/bank/vault"),

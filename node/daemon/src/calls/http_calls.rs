@@ -9,6 +9,7 @@ use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::http::{HttpFailure, HttpRequestOptions};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LinkOptions;
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::ImportTarget;
 use wattle_node_providers::http::http_message;
 use wattle_runtime::{Actor, CallContext, HttpBody, HttpTimeouts, MovingDeadline};
@@ -62,6 +63,12 @@ impl CallRouter {
             let message = format!("`{target}` gave no response: {code} {detail}");
             CallError::new(ErrorKind::Internal, message)
         })
+    }
+
+    /// Whether a request for `target` would find a replica, here or on another node.
+    pub(crate) fn can_serve(&self, desired: &DesiredState, target: &ComponentId) -> bool {
+        self.running.actor(target).is_some()
+            || self.is_callable_elsewhere(desired, target, &UNCONSTRAINED)
     }
 
     /// The local replica of `target`, unless it is full and another node can take the call.

@@ -17,13 +17,13 @@ use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
 use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector};
 use wattle_node_base::state::NodeState;
-use wattle_node_providers::http::grpc;
 use wattle_node_providers::http::http_message::error_response;
+use wattle_node_providers::http::{grpc, http_client};
 use wattle_runtime::{CallContext, HttpBody};
 
 use super::forwarded::{self, Proxies};
-use super::request_head;
 use super::websocket::{self, WebSocketServer};
+use super::{SiteGateway, request_head, well_known};
 use crate::calls::CallRouter;
 use crate::telemetry::{ActiveSpan, SpanKind, SpanStart, Tracer, http_method, trace_context};
 
@@ -34,6 +34,7 @@ const STARTUP_ROUTE_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct RequestHandler {
     pub(crate) state: Arc<NodeState>,
     pub(crate) router: Arc<CallRouter>,
+    pub(crate) site: Arc<SiteGateway>,
     pub(crate) tracer: Tracer,
     pub(crate) websockets: Arc<WebSocketServer>,
 }
@@ -54,6 +55,9 @@ pub(super) async fn handle(
     traced.end(status);
     if is_grpc {
         response = Box::pin(grpc::with_final_status(response)).await;
+    } else if version != Version::HTTP_2 && grpc::is_grpc(response.headers()) {
+        // A gRPC response has no idle timeout of its own, and HTTP/1 has no pings that would find a dead client.
+        response = http_client::in_pace(response, Some(timeout));
     }
     let has_no_body =
         is_head || [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&status);
@@ -80,6 +84,9 @@ async fn respond(
     }
     request_head::normalize(&mut request);
     let is_own = proxies.set_forwarded_headers(&mut request, client);
+    if let Some(response) = well_known::answer(&handler.site, &request, is_own) {
+        return response;
+    }
     let outcome = match request_head::target(&request, forwarded::scheme(&request)) {
         Ok(target) => {
             *request.uri_mut() = target;

@@ -39,22 +39,28 @@ pub(super) struct Renewal {
 }
 
 /// The certificate that clients are shown.
-#[derive(Debug)]
-struct Served(RwLock<Arc<CertifiedKey>>);
+#[derive(Debug, Default)]
+pub(super) struct Served(RwLock<Option<Arc<CertifiedKey>>>);
 
 impl Tls {
+    /// Shows clients whichever certificate `served` has. Without one, their handshakes fail.
+    pub(super) fn new(served: Arc<Served>) -> Result<Self, rustls::Error> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(served);
+        config.alpn_protocols = [&b"h2"[..], b"http/1.1"].map(Vec::from).into();
+        Ok(Self(TlsAcceptor::from(Arc::new(config))))
+    }
+
     /// Reads the certificate, which must be usable now.
     pub(super) fn load(files: CertificateFiles) -> Result<(Self, Renewal)> {
         let provider = Arc::new(ring::default_provider());
         let contents = files.read()?;
         let certificate = files.parse(&contents, &provider)?;
-        let served = Arc::new(Served(RwLock::new(Arc::clone(&certificate.certified))));
-        let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .context("TLS can't be set up")?
-            .with_no_client_auth()
-            .with_cert_resolver(served.clone());
-        config.alpn_protocols = [&b"h2"[..], b"http/1.1"].map(Vec::from).into();
+        let served = Arc::<Served>::default();
+        served.replace(Arc::clone(&certificate.certified));
+        let tls = Self::new(Arc::clone(&served)).context("TLS can't be set up")?;
         let renewal = Renewal {
             files,
             provider,
@@ -64,7 +70,7 @@ impl Tls {
             failure: None,
             reminded: None,
         };
-        Ok((Self(TlsAcceptor::from(Arc::new(config))), renewal))
+        Ok((tls, renewal))
     }
 
     pub(super) async fn accept(&self, socket: Socket) -> io::Result<TlsStream<Socket>> {
@@ -108,8 +114,7 @@ impl Renewal {
         };
         match parsed {
             Ok((contents, certificate)) => {
-                *self.served.0.write().unwrap_or_else(PoisonError::into_inner) =
-                    Arc::clone(&certificate.certified);
+                self.served.replace(Arc::clone(&certificate.certified));
                 tracing::info!(valid_until = certificate.ends(), "serving a new HTTPS certificate");
                 (self.contents, self.certificate) = (contents, certificate);
                 (self.failure, self.reminded) = (None, None);
@@ -138,9 +143,15 @@ impl Renewal {
     }
 }
 
+impl Served {
+    pub(super) fn replace(&self, certified: Arc<CertifiedKey>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(certified);
+    }
+}
+
 impl ResolvesServerCert for Served {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner)))
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -158,7 +169,7 @@ mod tests {
         let files = first.write(folder.path());
         let (_, mut renewal) = Tls::load(files.clone()).unwrap();
         let served = Arc::clone(&renewal.served);
-        let shown = || served.0.read().unwrap().cert[0].clone();
+        let shown = || served.0.read().unwrap().as_ref().unwrap().cert[0].clone();
         assert_eq!(shown(), first.der);
         assert_eq!(renewal.reload(files.read()), None);
 

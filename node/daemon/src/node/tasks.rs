@@ -19,6 +19,7 @@ use super::Node;
 use crate::alerts;
 use crate::calls::messenger;
 use crate::closing::DrainReporter;
+use crate::gateway::issue_certificates;
 use crate::outcomes::OutcomeSampler;
 use crate::prefetch::{self, Prefetcher};
 use crate::problems::ConditionReporter;
@@ -134,9 +135,11 @@ impl Node {
         let conditions = ConditionReporter {
             state: self.state.clone(),
             followers: self.sources.followers.clone(),
+            gateway: self.site_gateway.clone(),
             data_dir: self.data_dir.clone(),
             mesh: mesh.clone(),
         };
+        tasks.spawn(issue_certificates(self.site_gateway.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(conditions.run(stop.clone()));
         let problems = self.problems.clone();
         tasks.spawn(problems.clone().run(stop.clone()));

@@ -14,6 +14,8 @@ use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::Reserve;
 use wattle_node_stores::followers::Followers;
 
+use crate::gateway::SiteGateway;
+
 /// Interval between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -22,6 +24,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct ConditionReporter {
     pub(crate) state: Arc<NodeState>,
     pub(crate) followers: Arc<Followers>,
+    pub(crate) gateway: Arc<SiteGateway>,
     pub(crate) data_dir: DataDir,
     pub(crate) mesh: Mesh,
 }
@@ -51,10 +54,13 @@ impl ConditionReporter {
             view.alive().any(|node| follower.instance.is_used_by(&node.about.labels))
         };
         let followers = self.followers.describe_active();
+        let gateway = self.gateway.describe();
         Sample {
             disk_left: Reserve::of(self.data_dir.root()).left(),
             has_wrong_clock: self.mesh.wrong_clock().is_some(),
             has_stale_history: followers.iter().any(|it| it.problem.is_some() && has_contact(it)),
+            has_address_problem: !gateway.address_problems.is_empty(),
+            has_certificate_problem: !gateway.certificate_problems.is_empty(),
         }
     }
 }

@@ -24,6 +24,7 @@ pub(super) enum Kind {
     Databases,
     Delete,
     Followers,
+    Gateway,
     Import,
     KeyValue,
     LogOrder,
@@ -64,6 +65,7 @@ impl Kind {
             api::DATABASES_QUESTION => Self::Databases,
             "delete-store" => Self::Delete,
             api::FOLLOWERS_QUESTION => Self::Followers,
+            api::GATEWAY_QUESTION => Self::Gateway,
             api::IMPORT_STORE_QUESTION => Self::Import,
             api::KEY_VALUE_QUESTION => Self::KeyValue,
             api::LOG_ORDER_QUESTION => Self::LogOrder,
@@ -98,6 +100,7 @@ impl Kind {
         Ok(match self {
             Self::Calls
             | Self::CheckStores
+            | Self::Gateway
             | Self::Machine
             | Self::Migrations
             | Self::OfficeCopies
