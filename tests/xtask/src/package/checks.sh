@@ -20,6 +20,8 @@ mkdir archive
 (umask 027 && tar -xzf "$tarball" --no-same-permissions --strip-components=1 -C archive && PREFIX=/run/prefix archive/install.sh)
 setpriv --reuid wattle --regid wattle --clear-groups /run/prefix/bin/wattle --version ||
     fail "the service's user can't run a program that was installed under umask 027"
+grep -q "^ExecStart=/run/prefix/bin/wattle node keep-address" /etc/systemd/system/wattle-address.service ||
+    fail "the unit for the floating address is not installed"
 manual=/run/prefix/share/doc/wattle/manual
 grep -q take-over $manual/recover/no-quorum.html || fail "the manual is not installed"
 grep -q take-over $manual/searchindex*.js || fail "the manual has no search"

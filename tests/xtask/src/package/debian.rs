@@ -67,7 +67,7 @@ fn control(version: &str, machine: &str, depends: &str, size: u64) -> String {
          Maintainer: Wattle\n\
          Installed-Size: {size}\n\
          Depends: passwd{depends}\n\
-         Recommends: age\n\
+         Recommends: age, keepalived\n\
          Suggests: ca-certificates\n\
          Section: net\n\
          Priority: optional\n\

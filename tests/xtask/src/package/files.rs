@@ -12,6 +12,9 @@ use crate::{command, manual, paths};
 /// The systemd unit.
 pub(super) const UNIT: &str = include_str!("../../../../node/cli/src/up/wattle.service");
 
+/// The unit that keeps a site's floating address.
+const ADDRESS_UNIT: &str = include_str!("../../../../node/cli/src/up/wattle-address.service");
+
 /// The path of each shell's completion script.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/wattle"),
@@ -23,6 +26,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 pub(super) fn lay_out(binary: &Binary, tree: &Path) -> Result<PathBuf> {
     write(&tree.join("bin/wattle"), fs::read(&binary.path)?, 0o755)?;
     write(&tree.join("lib/systemd/system/wattle.service"), UNIT, 0o644)?;
+    write(&tree.join("lib/systemd/system/wattle-address.service"), ADDRESS_UNIT, 0o644)?;
     for (shell, place) in COMPLETIONS {
         let script = command::read(binary.command()?.args(["completions", shell]))?;
         write(&tree.join(place), script, 0o644)?;

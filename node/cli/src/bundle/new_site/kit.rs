@@ -18,6 +18,7 @@ use crate::site::{NamedSite, quoted};
 
 const SCRIPT: &str = include_str!("setup.sh");
 const UNIT: &str = include_str!("../../up/wattle.service");
+const ADDRESS_UNIT: &str = include_str!("../../up/wattle-address.service");
 
 /// The suffixes of a site's invitation, of its name, and of the list of the nodes that were set up with it.
 const INVITATION: &str = "invitation";
@@ -85,7 +86,8 @@ impl Kit {
             Ok((*processor, digest))
         };
         let digests = programs.iter().map(write).collect::<Result<_>>()?;
-        write_file(&self.0.join("setup"), SCRIPT.replace("@UNIT@\n", UNIT).as_bytes())?;
+        let script = SCRIPT.replace("@UNIT@\n", UNIT).replace("@ADDRESS_UNIT@\n", ADDRESS_UNIT);
+        write_file(&self.0.join("setup"), script.as_bytes())?;
         Ok(digests)
     }
 

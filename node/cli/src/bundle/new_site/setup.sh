@@ -71,6 +71,9 @@ if [ "$is_service" ] && [ "$program" != /usr/bin/wattle ] && [ ! -e "$unit" ]; t
         --no-create-home --shell "$(command -v nologin || echo /bin/false)" wattle
     # Serial ports, for process providers.
     ! getent group dialout >/dev/null || usermod --append --groups dialout wattle
+    sed "s|/usr/bin/wattle|$program|" >/etc/systemd/system/wattle-address.service <<'UNIT'
+@ADDRESS_UNIT@
+UNIT
     sed "s|/usr/bin/wattle|$program|" >"$unit.new" <<'UNIT'
 @UNIT@
 UNIT

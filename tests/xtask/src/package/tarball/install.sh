@@ -31,6 +31,7 @@ else
     prefix=${PREFIX:-$HOME/.local}
 fi
 unit=/etc/systemd/system/wattle.service
+address_unit=/etc/systemd/system/wattle-address.service
 
 # Removes the pages that another version has installed under other names. A man page is ours if its synopsis is.
 remove_old_pages() {
@@ -48,7 +49,8 @@ remove_old_pages() {
 if [ "$remove" ]; then
     if [ "$is_root" ] && [ -e "$unit" ]; then
         [ -z "$has_systemd" ] || systemctl disable --now wattle.service
-        rm -f "$unit"
+        [ -z "$has_systemd" ] || [ ! -e "$address_unit" ] || systemctl stop wattle-address.service
+        rm -f "$unit" "$address_unit"
         [ -z "$has_systemd" ] || systemctl daemon-reload
     fi
     (cd "$here" && find bin share -type f) | while read -r file; do rm -f "$prefix/$file"; done
@@ -91,8 +93,10 @@ if [ "$is_root" ] && command -v useradd >/dev/null; then
     mkdir -p /var/lib/wattle /etc/systemd/system
     chown wattle:wattle /var/lib/wattle
     chmod 0700 /var/lib/wattle
-    sed "s|/usr/bin/wattle|$prefix/bin/wattle|" "$here/lib/systemd/system/wattle.service" >"$unit"
-    chmod 0644 "$unit"
+    for file in "$unit" "$address_unit"; do
+        sed "s|/usr/bin/wattle|$prefix/bin/wattle|" "$here/lib/systemd/system/${file##*/}" >"$file"
+        chmod 0644 "$file"
+    done
     if [ "$has_systemd" ]; then
         systemctl daemon-reload
         if [ "$reinstalled" ]; then
@@ -100,7 +104,7 @@ if [ "$is_root" ] && command -v useradd >/dev/null; then
             systemctl enable wattle.service
             systemctl start --no-block wattle.service
         else
-            systemctl try-restart wattle.service
+            systemctl try-restart wattle-address.service wattle.service
         fi
     fi
 fi
