@@ -38,22 +38,23 @@ async fn passes_the_checks(mesh: &TestMesh, component: &Path) -> TestNode {
         r#"["durable","later from default","scheduled","sent from default","timer service"]"#;
     responds("/events", events).await;
     responds("/outcomes", r#"["malformed parked","sent handled"]"#).await;
+    relays_a_chat(&node).await;
     node
 }
 
 /// Adds everything to a new project, and builds it after the shell command `prepare`.
-async fn passes_in_a_new_project(language: &str, prepare: &str) {
+async fn passes_in_a_new_project(language: &str, prepare: &str) -> (TestNode, TestMesh) {
     let mesh = TestMesh::new().await;
     let project = mesh.folder().join("checks");
     run(&["new", "-t", "http-keyvalue", "-l", language, project.to_str().unwrap()]).await;
-    let add =
-        "add kv sql blobs messages subscription requests outbox delivery timers config secrets";
+    let add = "add kv sql blobs messages subscription requests outbox delivery timers config \
+               secrets passwords websockets";
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("\"$0\" {add} && {prepare} && \"$0\" build")]).arg(paths::wattle());
     shell.env("SDK", paths::in_repository("node/sdk").join(language));
     shell.env("PATH", path()).current_dir(&project);
     to_its_end(shell).await;
-    passes_the_checks(&mesh, &project.join("build/service.wasm")).await;
+    (passes_the_checks(&mesh, &project.join("build/service.wasm")).await, mesh)
 }
 
 #[tokio::test]
@@ -61,6 +62,9 @@ async fn the_rust_sdk_works_on_a_node() {
     let mesh = TestMesh::new().await;
     let node = passes_the_checks(&mesh, &paths::guest("sdk_checks")).await;
     assert_eq!(get(node.http().await, "localhost", "/echo/%ff").await.status, 400);
+}
+
+async fn relays_a_chat(node: &TestNode) {
     let stream = TcpStream::connect(node.http().await).await.unwrap();
     let (mut socket, _) =
         tokio_tungstenite::client_async("ws://localhost/room", stream).await.unwrap();
@@ -75,7 +79,22 @@ async fn the_rust_sdk_works_on_a_node() {
 async fn the_typescript_sdk_works_on_a_node() {
     let test = "the_typescript_sdk_works_on_a_node";
     if opted_in(test, WITH_ENGINES) && has(test, &["npm"]) {
-        passes_in_a_new_project("typescript", "cp \"$SDK\"/tests/*.ts src").await;
+        // The drivers are checked against the versions that the SDK's own tests use.
+        let prepare = r#"cp "$SDK"/tests/*.ts src && npm install $(node -p '
+            const versions = require(process.env.SDK + "/package.json").devDependencies;
+            ["drizzle-orm", "kysely"].map((name) => name + "@" + versions[name]).join(" ")')"#;
+        let (node, _mesh) = passes_in_a_new_project("typescript", prepare).await;
+
+        assert_eq!(get(node.http().await, "localhost", "/throw").await.status, 500);
+        let source = paths::in_repository("node/sdk/typescript/tests/service.ts");
+        let source = fs::read_to_string(source).unwrap();
+        let index = source.lines().position(|line| line.contains("sample.reading.celsius"));
+        let place = format!("src/service.ts:{}", index.unwrap() + 1);
+        eventually(&place, wait::PATIENCE, async || {
+            let logs = node.verb(["logs", "checks"]).await.ok();
+            holds(logs.contains(&place), logs)
+        })
+        .await;
     }
 }
 
@@ -84,6 +103,7 @@ async fn the_python_sdk_works_on_a_node() {
     let test = "the_python_sdk_works_on_a_node";
     if opted_in(test, WITH_ENGINES) && has(test, &["python3"]) {
         let prepare = "cp \"$SDK\"/*.py . && python3 -m venv .venv && .venv/bin/pip install -r requirements.txt";
-        passes_in_a_new_project("python", prepare).await;
+        let (node, _mesh) = passes_in_a_new_project("python", prepare).await;
+        relays_a_chat(&node).await;
     }
 }
