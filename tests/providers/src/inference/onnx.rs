@@ -19,6 +19,35 @@ fn published() -> Option<PathBuf> {
     models.join("all-MiniLM-L6-v2").canonicalize().ok()
 }
 
+/// Texts with the number of their tokens and the start of their vector, from Python's `tokenizers` and ONNX Runtime.
+const REFERENCE: &[(&str, u32, [f32; 3])] = &[
+    ("The oven on line 2 is too hot.", 11, [-0.0073, -0.0130, -0.0039]),
+    ("", 2, [-0.1188, 0.0483, -0.0025]),
+    ("今天天气很好", 8, [0.0192, 0.1300, 0.0676]),
+    ("烤箱温度过高，请停机。", 13, [0.0182, 0.1345, 0.0547]),
+    ("東京でラーメンを食べました", 15, [0.0257, 0.0605, 0.0475]),
+    ("ガス漏れ、ﾊﾟﾝ", 8, [-0.0250, 0.0499, 0.0272]),
+    ("안녕하세요 세계", 15, [-0.0519, 0.1006, 0.0317]),
+    ("مرحباً بالعالم", 14, [0.0034, 0.0754, -0.0243]),
+    ("שָׁלוֹם עולם", 10, [0.0136, 0.1063, -0.0192]),
+    ("เตาอบร้อนเกินไป", 3, [-0.0416, -0.0247, 0.0779]),
+    ("मशीन बंद हो गई है", 12, [0.0029, 0.0703, 0.0074]),
+    ("Печь перегрелась, ёж и йод", 24, [0.0030, 0.0882, 0.0345]),
+    ("Ο ΦΟΎΡΝΟΣ είναι ζεστός", 19, [-0.0398, 0.1472, 0.0499]),
+    ("Crème brûlée à São Paulo", 10, [0.0140, -0.0227, -0.0258]),
+    ("Cre\u{300}me bru\u{302}le\u{301}e", 7, [0.0142, -0.0537, -0.0093]),
+    ("Lò nướng quá nóng", 9, [-0.0622, 0.0545, -0.0106]),
+    ("İSTANBUL Straße ǅ", 6, [0.0829, 0.0378, -0.0148]),
+    ("Tea 🍵 for 👩\u{200d}🔧 ❤\u{fe0f}", 7, [-0.0814, 0.0203, 0.0935]),
+    ("\u{feff}re\u{ad}fund\u{200b} now", 5, [-0.0425, -0.0120, 0.0524]),
+    ("a\u{0}b\u{7}c\u{1b}[0m\u{fffd}", 6, [0.0723, 0.0913, -0.0847]),
+    ("tab\tline\r\nbreak\u{a0}and\u{3000}space", 7, [-0.0301, -0.0023, 0.0413]),
+    ("ＡＢＣ ﬁne ½ ²", 7, [-0.0050, 0.0365, 0.0664]),
+    ("“quoted” — it’s 3.14€…", 14, [-0.0379, 0.0365, -0.0436]),
+    ("a [SEP] b [MASK]", 6, [-0.0846, -0.0089, -0.0167]),
+    ("pump 2号 ошибка №7", 12, [-0.0238, 0.0590, -0.0297]),
+];
+
 fn settings(folder: &Path) -> Settings {
     [("model".to_owned(), folder.to_str().unwrap().to_owned())].into()
 }
@@ -50,6 +79,12 @@ async fn a_published_model_embeds_texts_as_its_authors_do() {
         let found = cosine(&found.vectors[one], &found.vectors[other]);
         assert!((found - known).abs() < 0.01, "{one} and {other}: {found} instead of {known}");
     }
+    for (text, tokens, start) in REFERENCE {
+        let found = embed(&*onnx, &[text]).await;
+        assert_eq!(found.tokens, *tokens, "{text:?}");
+        let is_near = found.vectors[0].iter().zip(start).all(|(a, b)| (a - b).abs() < 2e-4);
+        assert!(is_near, "{text:?}: {:?} instead of {start:?}", &found.vectors[0][..3]);
+    }
 }
 
 #[tokio::test]
@@ -78,6 +113,63 @@ async fn a_model_with_labels_classifies_texts() {
     let reply = models(&ONNX, &truncating).ask("default", long()).await.unwrap();
     let InferenceReply::Classification(found) = reply else { panic!("it classifies") };
     assert_eq!((found.tokens, &*found.labels[0][0].name), (512, "NEGATIVE"));
+
+    let huge = || InferenceRequest::Classify(vec![format!("good{}", "\u{3000}".repeat(100_000))]);
+    let error = onnx.ask("default", huge()).await.unwrap_err();
+    assert!(matches!(&error, InferenceError::TooLarge(why) if why.contains("300004 bytes")));
+    let reply = models(&ONNX, &truncating).ask("default", huge()).await.unwrap();
+    assert!(matches!(reply, InferenceReply::Classification(found) if found.tokens == 3));
+}
+
+/// Classifies "good" after replacing one part of the tokenizer. Returns the number of tokens.
+async fn with_part(name: &str, part: serde_json::Value) -> Result<u32, InferenceError> {
+    let folder = tempfile::tempdir().unwrap();
+    write_classifier(folder.path());
+    let path = folder.path().join("tokenizer.json");
+    let mut file: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    file[name] = part;
+    fs::write(path, file.to_string()).unwrap();
+    let request = InferenceRequest::Classify(texts(&["good"]));
+    match models(&ONNX, &settings(folder.path())).ask("default", request).await? {
+        InferenceReply::Classification(found) => Ok(found.tokens),
+        other => panic!("it classifies: {other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_tokenizer_is_an_error_and_its_padding_is_ignored() {
+    let doubling = json!({ "type": "Replace", "pattern": { "String": "o" }, "content": "oo" });
+    let unknown = json!([{ "SpecialToken": { "id": "[X]", "type_id": 0 } }]);
+    let template = json!({ "type": "TemplateProcessing", "single": unknown, "pair": [], "special_tokens": {} });
+    for (name, part, expected) in [
+        ("model", json!(7), "not a valid tokenizer"),
+        // The library panics on these two.
+        (
+            "normalizer",
+            json!({ "type": "Precompiled", "precompiled_charsmap": "!" }),
+            "not a valid",
+        ),
+        ("post_processor", template, "not a valid tokenizer"),
+        (
+            "normalizer",
+            json!({ "type": "Sequence", "normalizers": vec![doubling; 64] }),
+            "16 times",
+        ),
+        ("model", json!({ "type": "Unigram", "vocab": [["a".repeat(99_999), 0.0]] }), "1024 bytes"),
+        ("model", json!({ "type": "WordPiece", "vocab": {} }), "[UNK]"),
+        ("model", json!({ "type": "WordPiece", "vocab": { "good": u32::MAX } }), "out of range"),
+    ] {
+        let error = with_part(name, part).await.unwrap_err();
+        assert!(
+            matches!(&error, InferenceError::Failed(why) if why.contains(expected)),
+            "{error:?}"
+        );
+    }
+    let padding = json!({
+        "strategy": { "Fixed": 1_u64 << 40 },
+        "direction": "Right", "pad_id": 0, "pad_type_id": 0, "pad_token": "[PAD]",
+    });
+    assert_eq!(with_part("padding", padding).await.unwrap(), 3);
 }
 
 #[tokio::test]

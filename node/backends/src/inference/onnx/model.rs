@@ -141,8 +141,14 @@ impl Model {
         is_cancelled: &dyn Fn() -> bool,
         read: impl Fn(Value, &[Text]) -> Result<Vec<T>, String>,
     ) -> Result<(Vec<T>, u32), InferenceError> {
-        let tokens =
-            |(place, text): (usize, &String)| Ok((place, self.tokenizer.tokens(place, text)?));
+        let check_cancelled = || {
+            let cancelled = || InferenceError::Failed("the request was cancelled".into());
+            if is_cancelled() { Err(cancelled()) } else { Ok(()) }
+        };
+        let tokens = |(place, text): (usize, &String)| {
+            check_cancelled()?;
+            Ok((place, self.tokenizer.tokens(place, text)?))
+        };
         let mut texts: Vec<Text> =
             texts.iter().enumerate().map(tokens).collect::<Result<_, InferenceError>>()?;
         let tokens = texts.iter().map(|(_, tokens)| tokens.len()).sum::<usize>();
@@ -151,9 +157,7 @@ impl Model {
         let mut found: Vec<(usize, T)> = Vec::with_capacity(texts.len());
         let mut rest = texts.as_slice();
         while !rest.is_empty() {
-            if is_cancelled() {
-                return Err(InferenceError::Failed("the request was cancelled".into()));
-            }
+            check_cancelled()?;
             let (batch, next) = rest.split_at(batch_size(rest));
             let output = self.run(batch).and_then(|output| read(output, batch));
             let output = output.map_err(|why| {

@@ -1,19 +1,24 @@
-//! Tokenizes texts as `tokenizer.json` describes, including the special tokens around a text.
+//! Tokenizes texts as `tokenizer.json` describes, with the library that defines that format.
 
-use rten_text::Tokenizer;
-use serde_json::{Map, Value, json};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde_json::{Value, json};
+use tokenizers::{PostProcessor, Tokenizer, TruncationDirection};
 use wattle_node_providers::error::BackendError;
 use wattle_runtime::value::inference::InferenceError;
 
-/// The tokens that the library puts around a text for WordPiece models, regardless of the model's own special tokens.
-const AROUND_WORD_PIECES: [&str; 2] = ["[CLS]", "[SEP]"];
+/// Maximum length of the part of a text that is tokenized, in bytes. The library needs up to several hundred times as
+/// much memory.
+const MAX_TEXT_BYTES: usize = 256 << 10;
+
+/// Maximum factor by which a normalizer's replacements may lengthen a text.
+const MAX_GROWTH: usize = 16;
+
+/// Maximum length of a SentencePiece token, in bytes. The library recurses once for each byte.
+const MAX_PIECE_BYTES: usize = 1024;
 
 pub(super) struct TextTokenizer {
     tokenizer: Tokenizer,
-    is_word_piece: bool,
-    /// The special tokens before and after each text.
-    before: Vec<i32>,
-    after: Vec<i32>,
     /// The model's maximum number of tokens per text, including the special tokens.
     most: usize,
     /// Whether longer texts are truncated.
@@ -23,98 +28,97 @@ pub(super) struct TextTokenizer {
 impl TextTokenizer {
     /// Creates a tokenizer from the content of a `tokenizer.json`.
     pub(super) fn new(text: &str, most: usize, truncate: bool) -> Result<Self, BackendError> {
-        let mut file: Value =
-            serde_json::from_str(text).map_err(|error| BackendError::Unsupported(error.into()))?;
-        let (before, after) = around(file.get("post_processor").unwrap_or(&Value::Null));
-        let is_word_piece = complete(&mut file);
-        let tokenizer = Tokenizer::from_json(&file.to_string()).map_err(|error| {
-            BackendError::Unsupported(
-                format!(
-                    "this backend can't read this kind of tokenizer ({error}): use a model with \
-                     WordPiece or BPE"
-                )
-                .into(),
-            )
+        let tokenizer = guarded(|| {
+            let mut file: Value = serde_json::from_str(text)?;
+            check_bounds(&file)?;
+            prepare(&mut file);
+            let tokenizer: Tokenizer = file.to_string().parse()?;
+            // The library finds a faulty template only when it applies it.
+            tokenizer.encode_fast("", true)?;
+            Ok(tokenizer)
+        });
+        let tokenizer = tokenizer.map_err(|error| {
+            let why = format!("it is not a valid tokenizer ({error}): export the model again");
+            BackendError::Unsupported(why.into())
         })?;
-        Ok(Self { tokenizer, is_word_piece, before, after, most, truncate })
+        Ok(Self { tokenizer, most, truncate })
     }
 
-    /// Tokenizes a text. `place` is its index in the request, from 0.
+    /// Tokenizes a text, and adds the special tokens. `place` is its index in the request, from 0.
     pub(super) fn tokens(&self, place: usize, text: &str) -> Result<Vec<i32>, InferenceError> {
         let failed = |error| InferenceError::Failed(format!("text {}: {error}", place + 1));
-        let encoded =
-            self.tokenizer.encode(text, None).map_err(|error| failed(error.to_string()))?;
-        let all = encoded.token_ids();
-        let own = if self.is_word_piece { AROUND_WORD_PIECES.len() / 2 } else { 0 };
-        let own = all.get(own..all.len().saturating_sub(own)).unwrap_or_default();
-        let room = self.most.saturating_sub(self.before.len() + self.after.len());
-        if own.len() > room && !self.truncate {
-            let (place, count) = (place + 1, own.len());
-            return Err(InferenceError::TooLarge(format!(
-                "text {place} has {count} tokens, but the model reads at most {room}: pass it in \
-                 parts, or set `truncate`"
-            )));
-        }
-        let own = own.iter().take(room).map(|token| i32::try_from(*token).unwrap_or_default());
-        Ok(self.before.iter().copied().chain(own).chain(self.after.iter().copied()).collect())
+        let check = |count: usize, unit: &str, limit: usize| {
+            if count <= limit || self.truncate {
+                return Ok(());
+            }
+            Err(InferenceError::TooLarge(format!(
+                "text {} has {count} {unit}, but the model reads at most {limit}: pass it in \
+                 parts, or set `truncate`",
+                place + 1
+            )))
+        };
+        check(text.len(), "bytes", MAX_TEXT_BYTES)?;
+        let (text, _) = text.split_at(text.floor_char_boundary(MAX_TEXT_BYTES));
+        let mut own = guarded(|| self.tokenizer.encode_fast(text, false)).map_err(failed)?;
+
+        let special = self.tokenizer.get_post_processor().map_or(0, |one| one.added_tokens(false));
+        let room = self.most.saturating_sub(special);
+        check(own.len(), "tokens", room)?;
+        let all = guarded(|| {
+            own.truncate(room, 0, TruncationDirection::Right);
+            own.take_overflowing();
+            let all = self.tokenizer.post_process(own, None, true)?;
+            if all.len() > self.most {
+                return Err("the tokenizer's template exceeds the model's length".into());
+            }
+            all.get_ids().iter().map(|id| Ok(i32::try_from(*id)?)).collect()
+        });
+        all.map_err(failed)
     }
 }
 
-/// The special tokens before and after each text, according to the file's `post_processor`.
-fn around(processor: &Value) -> (Vec<i32>, Vec<i32>) {
-    let ids = |ids: &Value| -> Vec<i32> {
-        let ids = ids.as_array().into_iter().flatten();
-        ids.filter_map(|id| i32::try_from(id.as_i64()?).ok()).collect()
-    };
-    match processor.get("type").and_then(Value::as_str) {
-        Some("TemplateProcessing") => {
-            let parts: Vec<&Value> =
-                processor.get("single").and_then(Value::as_array).into_iter().flatten().collect();
-            let special = |parts: &[&Value]| -> Vec<i32> {
-                let names =
-                    parts.iter().filter_map(|part| part.pointer("/SpecialToken/id")?.as_str());
-                let known = processor.get("special_tokens");
-                names
-                    .filter_map(|name| Some(ids(known?.get(name)?.get("ids")?)))
-                    .flatten()
-                    .collect()
-            };
-            let is_text = |part: &&Value| part.get("Sequence").is_some();
-            let mut sides = parts.split(is_text);
-            (special(sides.next().unwrap_or_default()), special(sides.next().unwrap_or_default()))
-        }
-        Some("BertProcessing" | "RobertaProcessing") => {
-            let token = |name: &str| processor.get(name).map(&ids).unwrap_or_default();
-            (token("cls"), token("sep"))
-        }
-        Some("Sequence") => {
-            let parts = processor.get("processors").and_then(Value::as_array).into_iter().flatten();
-            let found =
-                parts.map(around).find(|(before, after)| !before.is_empty() || !after.is_empty());
-            found.unwrap_or_default()
-        }
-        _ => Default::default(),
-    }
+/// Turns a panic into an error: the library panics on some malformed files.
+fn guarded<T>(work: impl FnOnce() -> tokenizers::Result<T>) -> tokenizers::Result<T> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err("the tokenizer failed, and the node's log has the reason".into()))
 }
 
-/// Adds the fields that older files omit and the library requires. Returns whether the tokenizer is a WordPiece.
-fn complete(file: &mut Value) -> bool {
-    let missing = |object: &mut Map<String, Value>, name: &str, value: Value| {
-        object.entry(name).or_insert(value);
-    };
-    if let Some(Value::Object(splitter)) = file.get_mut("pre_tokenizer")
-        && splitter.get("type").is_some_and(|kind| kind == "ByteLevel")
-    {
-        missing(splitter, "use_regex", json!(true));
+/// Refuses what would exhaust the memory or the stack, which ends the process.
+fn check_bounds(file: &Value) -> tokenizers::Result<()> {
+    if file.get("normalizer").map_or(1, growth) > MAX_GROWTH {
+        return Err(format!("its normalizer lengthens texts more than {MAX_GROWTH} times").into());
     }
-    let Some(Value::Object(model)) = file.get_mut("model") else { return false };
-    let kind = if model.contains_key("merges") { "BPE" } else { "WordPiece" };
-    missing(model, "type", json!(kind));
-    missing(model, "ignore_merges", json!(false));
-    let is_word_piece = model.get("type").is_some_and(|kind| kind == "WordPiece");
-    if let (true, Some(Value::Object(words))) = (is_word_piece, model.get_mut("vocab")) {
-        // These are stripped from each text after encoding.
-        AROUND_WORD_PIECES.iter().for_each(|name| missing(words, name, json!(0)));
+    let pieces = file.pointer("/model/vocab").and_then(Value::as_array).into_iter().flatten();
+    if pieces.filter_map(|piece| piece.get(0)?.as_str()).any(|text| text.len() > MAX_PIECE_BYTES) {
+        return Err(format!("one of its tokens has more than {MAX_PIECE_BYTES} bytes").into());
     }
-    is_word_piece
+    Ok(())
+}
+
+/// The factor by which a normalizer's replacements can multiply the characters of a text.
+fn growth(normalizer: &Value) -> usize {
+    let own = normalizer.get("content").and_then(Value::as_str).map_or(1, |to| to.chars().count());
+    let steps = normalizer.get("normalizers").and_then(Value::as_array).into_iter().flatten();
+    steps.map(growth).fold(own.max(1), usize::saturating_mul)
+}
+
+/// Removes the parts that don't apply, and adds the fields that handwritten files omit and the library requires.
+fn prepare(file: &mut Value) {
+    let Some(parts) = file.as_object_mut() else { return };
+    // The model's own limit applies, and texts are padded for each batch.
+    parts.retain(|name, _| !matches!(name.as_str(), "truncation" | "padding" | "decoder"));
+    for part in parts.values_mut().filter_map(Value::as_object_mut) {
+        let defaults = match part.get("type").and_then(Value::as_str) {
+            Some("BertNormalizer") => json!({ "clean_text": true, "handle_chinese_chars": true }),
+            Some("WordPiece") => json!({
+                "unk_token": "[UNK]",
+                "continuing_subword_prefix": "##",
+                "max_input_chars_per_word": 100,
+            }),
+            _ => continue,
+        };
+        for (name, value) in defaults.as_object().into_iter().flatten() {
+            part.entry(name).or_insert_with(|| value.clone());
+        }
+    }
 }
