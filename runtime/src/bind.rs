@@ -13,6 +13,7 @@ use std::sync::Arc;
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{InstancePre, Linker, LinkerInstance, ResourceType};
 use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_runtime_wasi::wasi_2::candidates::Candidate;
 use wattle_runtime_wasi::{HostInterface, StoreData};
 
 use crate::component::Component;
@@ -97,6 +98,16 @@ pub(crate) fn bind(
                 add_interface(&mut linker, host, component).map_err(failed)?;
                 defined.push((host.name, host.version));
             }
+        } else if let Some(candidate) = Candidate::named(name).filter(|candidate| {
+            // A rehearsal must not reach the machine's sockets.
+            !(component.engine().is_deterministic() && candidate.name.starts_with("wasi:sockets/"))
+        }) {
+            // The candidate replaces all of these, except the functions that the release has dropped.
+            let hint = "WASI 0.2 has dropped that function: use a newer SDK".into();
+            let functions = linker.instance(name).map_err(failed)?;
+            let dropped = UnsupportedImport { contract, hint };
+            dropped.define(instance, &host_resources, engine, functions).map_err(failed)?;
+            candidate.add_to(&mut linker).map_err(failed)?;
         } else if let Some(import) =
             UnsupportedImport::of(&contract, instance, &host_resources, engine)
         {

@@ -6,6 +6,7 @@ use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wattle_contracts::artifact::{self, LineTable};
 use wattle_contracts::id::{ContractId, Digest};
 use wattle_runtime_wasi::files::{Files, FilesError};
+use wattle_runtime_wasi::wasi_2::candidates;
 
 use crate::adapters::{Adapter, BuiltInAdapters};
 use crate::engine::{
@@ -47,6 +48,12 @@ pub struct Interface {
 }
 
 impl Interface {
+    /// Whether it belongs to a release candidate of WASI 0.2.
+    pub(crate) fn is_candidate(&self) -> bool {
+        let version = self.contract.version().map(ToString::to_string);
+        version.is_some_and(|version| candidates::VERSIONS.contains(&&*version))
+    }
+
     /// A hash of the names and types of its functions. Two components with different fingerprints
     /// for one contract disagree on its definition.
     pub fn fingerprint(&self) -> Digest {
@@ -272,6 +279,14 @@ impl Component {
         let (memories, tables) = self.inner.code.required;
         let places = memories.max(tables.div_ceil(2)).max(1);
         (instances / places).max(1) as usize
+    }
+
+    /// Whether nodes of version 0.3 can't start it: they allow four memories and eight tables, and call no release
+    /// candidate of `wasi:http`.
+    pub fn needs_release_0_4(&self) -> bool {
+        let (memories, tables) = self.inner.code.required;
+        let mut handlers = self.exports().iter().filter(|one| one.contract.is_http_handler());
+        memories > 4 || tables > 8 || (self.answers_http() && handlers.all(Interface::is_candidate))
     }
 
     /// The engine that compiled it.

@@ -77,11 +77,14 @@ impl UnsupportedImport {
         engine: &wasmtime::Engine,
         mut linker: LinkerInstance<'_, StoreData>,
     ) -> wasmtime::Result<()> {
+        // A second name of a resource must not be defined as another type.
+        let mut known_resources = known_resources.to_vec();
         for (name, item) in instance.exports(engine) {
             let message = format!("nodes don't support the function `{name}` of {self}");
             match &item.ty {
                 ComponentItem::Resource(resource) if !known_resources.contains(resource) => {
                     linker.resource(name, ResourceType::host::<Never>(), |_, _| Ok(()))?;
+                    known_resources.push(*resource);
                 }
                 #[cfg(feature = "wasi-0-3")]
                 ComponentItem::ComponentFunc(ty) if ty.async_() => {

@@ -8,6 +8,7 @@ mod baseline;
 mod bounds;
 mod cache;
 mod calls;
+mod candidates;
 mod common;
 mod deterministic;
 mod guests;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime::component::{HasData, Resource};
 use wasmtime_wasi::async_trait;
 use wasmtime_wasi::clocks::{WasiClocksCtxView, WasiClocksView as _};
 use wasmtime_wasi::p2::bindings::clocks::monotonic_clock::{self, Duration, Host, Instant};
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 
 use crate::StoreData;
+use crate::wasi_2::Functions;
 
 /// Virtual time and randomness for a component.
 pub trait ClockAndRandom: Send + Sync + 'static {
@@ -26,8 +27,18 @@ pub trait ClockAndRandom: Send + Sync + 'static {
     fn sleep_until(&self, when: u64) -> BoxFuture<'_, ()>;
 }
 
-pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    monotonic_clock::add_to_linker::<_, HasClock>(linker, instance_clock)
+pub(super) fn add(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    monotonic_clock::add_to_linker_instance::<_, HasClock>(functions, instance_clock)
+}
+
+/// A pollable for an instant of the instance's clock, or for a duration from now.
+pub(super) fn alarm(
+    data: &mut StoreData,
+    when: u64,
+    is_instant: bool,
+) -> wasmtime::Result<Resource<DynPollable>> {
+    let mut clock = instance_clock(data);
+    if is_instant { clock.subscribe_instant(when) } else { clock.subscribe_duration(when) }
 }
 
 fn instance_clock(data: &mut StoreData) -> InstanceClock<'_> {

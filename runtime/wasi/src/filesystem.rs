@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wasmtime::component::{HasSelf, Linker, Resource};
+use wasmtime::component::{HasSelf, Resource};
 use wasmtime_wasi::p2::bindings::clocks::wall_clock::Datetime;
 use wasmtime_wasi::p2::bindings::filesystem::preopens;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -19,6 +19,7 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 
 use crate::StoreData;
 use crate::files::{EntryId, FileEntry, Files, NotFound};
+use crate::wasi_2::Functions;
 
 /// Maximum size of one `read`, in bytes. The caller reads again for the rest.
 const MAX_READ_BYTES: usize = 1 << 20;
@@ -29,12 +30,12 @@ type Open = Resource<Descriptor>;
 /// A folder that is being listed, and the last name returned.
 struct Listing(EntryId, Option<String>);
 
-pub(super) fn add_types(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    types::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
+pub(super) fn add_types(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    types::add_to_linker_instance::<_, HasSelf<_>>(functions, |data| data)
 }
 
-pub(super) fn add_preopens(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    preopens::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
+pub(super) fn add_preopens(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    preopens::add_to_linker_instance::<_, HasSelf<_>>(functions, |data| data)
 }
 
 impl From<NotFound> for FsError {

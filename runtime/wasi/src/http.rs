@@ -5,18 +5,17 @@ pub mod service;
 
 use http::Response;
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Linker, LinkerInstance, Resource};
+use wasmtime::component::Resource;
 use wasmtime_wasi_http::p2::bindings::LinkOptions;
 use wasmtime_wasi_http::p2::bindings::http::outgoing_handler;
 use wasmtime_wasi_http::p2::bindings::http::types::{
     self, ErrorCode, HostOutgoingRequest as _, IoError, Method, OutgoingRequest,
 };
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
-use wasmtime_wasi_http::{Error, WasiHttp, WasiHttpView as _};
+use wasmtime_wasi_http::{Error, WasiHttp, WasiHttpCtxView, WasiHttpView as _};
 
 use crate::StoreData;
-use crate::shadow::replace;
-use crate::wasi_2::WASI;
+use crate::wasi_2::Functions;
 
 /// The response that a component has set, with a streaming body.
 pub type Head = Result<Response<HyperOutgoingBody>, ErrorCode>;
@@ -27,47 +26,50 @@ pub(super) const MAX_METHOD: usize = 64;
 /// The authority of an outgoing request that has none, and is for the component's own app.
 pub(super) const NO_HOST: &str = ":80";
 
+/// Adds `wasi:http/outgoing-handler`.
+pub(super) fn add_outgoing_handler(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    functions.func_wrap("handle", |mut store, (request, options)| {
+        Ok((send(&mut store.data_mut().http(), request, options)?,))
+    })
+}
+
+/// Sends a request. Unlike the library, it accepts one without an authority.
+pub(super) fn send(
+    http: &mut WasiHttpCtxView<'_>,
+    request: Resource<OutgoingRequest>,
+    options: Option<Resource<types::RequestOptions>>,
+) -> wasmtime::Result<Result<Resource<types::FutureIncomingResponse>, ErrorCode>> {
+    http.table.get_mut(&request)?.authority.get_or_insert_with(|| NO_HOST.into());
+    match outgoing_handler::Host::handle(http, request, options) {
+        Ok(response) => Ok(Ok(response)),
+        Err(error) => Ok(Err(error.downcast()?)),
+    }
+}
+
+/// Sets the method of a request. Without a limit, each request could hold one as long as the component's output limit.
+pub(super) fn set_method(
+    http: &mut WasiHttpCtxView<'_>,
+    request: Resource<OutgoingRequest>,
+    method: Method,
+) -> wasmtime::Result<Result<(), ()>> {
+    match &method {
+        Method::Other(name) if name.len() > MAX_METHOD => Ok(Err(())),
+        _ => http.set_method(request, method),
+    }
+}
+
 /// Adds `wasi:http/types`, with a length limit on methods and with error codes for failed bodies.
-pub(super) fn add_types(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    let options = LinkOptions::default();
-    types::add_to_linker::<_, WasiHttp>(linker, &(&options).into(), StoreData::http)?;
-    replace(linker, &format!("wasi:http/types@{WASI}"), replace_functions)
-}
-
-/// Adds `wasi:http/outgoing-handler`. Unlike the library's, it accepts a request without an authority.
-pub(super) fn add_outgoing_handler(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    linker.instance(&format!("wasi:http/outgoing-handler@{WASI}"))?.func_wrap(
-        "handle",
-        |mut store: StoreContextMut<'_, StoreData>,
-         (request, options): (
-            Resource<OutgoingRequest>,
-            Option<Resource<types::RequestOptions>>,
-        )| {
-            let mut http = store.data_mut().http();
-            http.table.get_mut(&request)?.authority.get_or_insert_with(|| NO_HOST.into());
-            match outgoing_handler::Host::handle(&mut http, request, options) {
-                Ok(response) => Ok((Ok(response),)),
-                Err(error) => Ok((Err(error.downcast()?),)),
-            }
-        },
-    )
-}
-
-fn replace_functions(types: &mut LinkerInstance<'_, StoreData>) -> wasmtime::Result<()> {
-    // Otherwise each request could hold a method as long as the component's output limit.
-    types.func_wrap(
+pub(super) fn add_types(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    let options = &(&LinkOptions::default()).into();
+    types::add_to_linker_instance::<_, WasiHttp>(functions, options, StoreData::http)?;
+    functions.func_wrap(
         "[method]outgoing-request.set-method",
-        |mut store: StoreContextMut<'_, StoreData>,
-         (request, method): (Resource<OutgoingRequest>, Method)| {
-            let mut http = store.data_mut().http();
-            match &method {
-                Method::Other(name) if name.len() > MAX_METHOD => Ok((Err(()),)),
-                _ => Ok((http.set_method(request, method)?,)),
-            }
+        |mut store, (request, method)| {
+            Ok((set_method(&mut store.data_mut().http(), request, method)?,))
         },
     )?;
     // The library's implementation only recognizes errors of outgoing bodies.
-    types.func_wrap(
+    functions.func_wrap(
         "http-error-code",
         |mut store: StoreContextMut<'_, StoreData>, (error,): (Resource<IoError>,)| {
             Ok((error_code(store.data_mut().table().get(&error)?),))

@@ -18,7 +18,7 @@ where
     }
 }
 
-/// Replaces functions of an `interface` that `linker` already has.
+/// Defines functions of an `interface`, in place of any that `linker` already has.
 pub(super) fn replace(
     linker: &mut Linker<StoreData>,
     interface: &str,

@@ -3,9 +3,8 @@
 use http::Request;
 use tokio::sync::oneshot;
 use wasmtime::Store;
-use wasmtime::component::{Instance, InstancePre, Resource};
+use wasmtime::component::{ComponentExportIndex, Instance, InstancePre, Resource};
 use wasmtime_wasi_http::WasiHttpView as _;
-use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use wasmtime_wasi_http::p2::bindings::http::types::{IncomingRequest, ResponseOutparam, Scheme};
 #[cfg(feature = "wasi-0-3")]
 use wasmtime_wasi_http::p3::{self, bindings::ServiceIndices};
@@ -13,6 +12,7 @@ use wattle_runtime_wasi::StoreData;
 use wattle_runtime_wasi::http::Head;
 #[cfg(feature = "wasi-0-3")]
 use wattle_runtime_wasi::http::service;
+use wattle_runtime_wasi::wasi_2::{WASI, candidates};
 
 use crate::actor::exports::Exports;
 use crate::host::REQUEST_HANDLER;
@@ -22,8 +22,8 @@ use crate::http_body::HttpBody;
 
 /// A component's HTTP handler.
 pub(in crate::actor) enum Handler {
-    /// `wasi:http/incoming-handler`.
-    Incoming(ProxyIndices),
+    /// The function of `wasi:http/incoming-handler`, which has the same type in the release candidates.
+    Incoming(ComponentExportIndex),
     /// `wasi:http/handler`, of WASI 0.3.
     #[cfg(feature = "wasi-0-3")]
     Service(ServiceIndices),
@@ -31,7 +31,7 @@ pub(in crate::actor) enum Handler {
 
 /// A request that is ready to be passed to a component.
 pub(super) enum Accepted {
-    Incoming(ProxyIndices, Resource<IncomingRequest>, Resource<ResponseOutparam>),
+    Incoming(ComponentExportIndex, Resource<IncomingRequest>, Resource<ResponseOutparam>),
     #[cfg(feature = "wasi-0-3")]
     Service(ServiceIndices, Box<p3::Request>, oneshot::Sender<Head>),
 }
@@ -49,7 +49,15 @@ impl Handler {
         if !exports.has(REQUEST_HANDLER) {
             return Ok(None);
         }
-        Ok(Some(Self::Incoming(ProxyIndices::new(instances)?)))
+        let component = instances.component();
+        let handle = [WASI].into_iter().chain(candidates::VERSIONS).find_map(|version| {
+            let name = format!("{REQUEST_HANDLER}@{version}");
+            component.get_export_index(Some(&component.get_export_index(None, &*name)?), "handle")
+        });
+        let Some(handle) = handle else {
+            wasmtime::bail!("nodes don't support its version of `{REQUEST_HANDLER}`: use {WASI}");
+        };
+        Ok(Some(Self::Incoming(handle)))
     }
 
     /// The name of the interface.
@@ -77,7 +85,7 @@ impl Handler {
                 let mut view = data.http();
                 let request = view.new_incoming_request(scheme, request)?;
                 let response = view.new_response_outparam(set)?;
-                Ok(Accepted::Incoming(handler.clone(), request, response))
+                Ok(Accepted::Incoming(*handler, request, response))
             }
             #[cfg(feature = "wasi-0-3")]
             Self::Service(service) => {
@@ -97,9 +105,8 @@ impl Accepted {
     ) -> wasmtime::Result<()> {
         match self {
             Self::Incoming(handler, request, response) => {
-                let proxy = handler.load(&mut *store, instance)?;
-                let handler = proxy.wasi_http_incoming_handler();
-                handler.call_handle(store, request, response).await
+                let handle = instance.get_typed_func(&mut *store, handler)?;
+                handle.call_async(store, (request, response)).await
             }
             #[cfg(feature = "wasi-0-3")]
             Self::Service(service, request, set) => {

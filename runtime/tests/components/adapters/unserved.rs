@@ -34,7 +34,7 @@ async fn call(actor: &Actor) -> Result<String, CallError> {
 async fn an_unsupported_function_returns_an_error_or_else_traps_with_its_name() {
     for (interface, items, hint) in [
         ("a:blobs/blobs", RESOURCE, "it is a resource"),
-        ("wasi:io/poll@0.2.0-rc-2023-10-18", RESOURCE, "use version 0.2."),
+        ("wasi:sockets/udp@0.2.0-rc-2023-10-18", RESOURCE, "use version 0.2."),
         ("wasi:keyvalue/store@0.2.0-draft3", "", "use version 0.2.0-draft or 0.2.0-draft2"),
         ("fermyon:spin/mysql@2.0.0", RESOURCE, "use `fermyon:spin/postgres`"),
     ] {

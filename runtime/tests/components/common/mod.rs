@@ -100,6 +100,8 @@ pub struct Node {
     pub logs: Mutex<Vec<(LogLevel, String, String)>>,
     pub store: Arc<Store>,
     pub upstream: Mutex<Option<Result<&'static str, HttpOutError>>>,
+    /// The outgoing HTTP requests.
+    pub sent: Mutex<Vec<(http::request::Parts, HttpTimeouts)>>,
     /// The subjects and bodies of messages.
     pub published: Mutex<Vec<(String, Vec<u8>)>>,
 }
@@ -191,10 +193,11 @@ impl HostServices for Node {
         &'a self,
         _context: CallContext,
         _source: &'a ComponentId,
-        _request: http::Request<HttpBody>,
-        _timeouts: HttpTimeouts,
+        request: http::Request<HttpBody>,
+        timeouts: HttpTimeouts,
     ) -> BoxFuture<'a, Result<http::Response<HttpBody>, HttpOutError>> {
         Box::pin(async move {
+            self.sent.lock().unwrap().push((request.into_parts().0, timeouts));
             let upstream = self.upstream.lock().unwrap().clone();
             let body = upstream.unwrap_or(Err(HttpOutError::NotFound))?;
             Ok(http::Response::new(HttpBody::full(body)))

@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use futures::future::{MaybeDone, maybe_done};
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Linker, Resource, ResourceType};
+use wasmtime::component::{Resource, ResourceType};
 use wasmtime_wasi::p2::bindings::LinkOptions;
 use wasmtime_wasi::p2::bindings::sockets::network::{self, ErrorCode, IpAddress, IpAddressFamily};
 use wasmtime_wasi::p2::bindings::sockets::tcp::HostTcpSocket as _;
@@ -15,44 +15,46 @@ use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView as
 
 use super::{Lookup, LookupError, SocketRefusal, context, permitted};
 use crate::StoreData;
-use crate::shadow::{replace, returned};
-use crate::wasi_2::WASI;
+use crate::shadow::returned;
+use crate::wasi_2::Functions;
 
 type Store<'a> = StoreContextMut<'a, StoreData>;
 
-pub(crate) fn add_network(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+pub(crate) fn add_network(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
     let options = LinkOptions::default();
-    network::add_to_linker::<_, WasiSockets>(linker, &(&options).into(), StoreData::sockets)
+    network::add_to_linker_instance::<_, WasiSockets>(
+        functions,
+        &(&options).into(),
+        StoreData::sockets,
+    )
 }
 
-pub(crate) fn add_instance_network(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    instance_network::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)
+pub(crate) fn add_instance_network(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    instance_network::add_to_linker_instance::<_, WasiSockets>(functions, StoreData::sockets)
 }
 
-pub(crate) fn add_tcp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+pub(crate) fn add_tcp(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
     use ErrorCode::{ConnectionRefused, RemoteUnreachable, Timeout};
-    tcp::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)?;
-    replace(linker, &format!("wasi:sockets/tcp@{WASI}"), |functions| {
-        functions.func_wrap(
-            "[method]tcp-socket.finish-connect",
-            |mut store: Store<'_>, (socket,): (Resource<TcpSocket>,)| {
-                let handle = socket.rep();
-                let result = returned(store.data_mut().sockets().finish_connect(socket))?;
-                if let Err(code @ (ConnectionRefused | RemoteUnreachable | Timeout)) = &result.0 {
-                    store.data().host.note_unreachable(handle, &code.name());
-                }
-                Ok(result)
-            },
-        )
-    })
+    tcp::add_to_linker_instance::<_, WasiSockets>(functions, StoreData::sockets)?;
+    functions.func_wrap(
+        "[method]tcp-socket.finish-connect",
+        |mut store: Store<'_>, (socket,): (Resource<TcpSocket>,)| {
+            let handle = socket.rep();
+            let result = returned(store.data_mut().sockets().finish_connect(socket))?;
+            if let Err(code @ (ConnectionRefused | RemoteUnreachable | Timeout)) = &result.0 {
+                store.data().host.note_unreachable(handle, &code.name());
+            }
+            Ok(result)
+        },
+    )
 }
 
-pub(crate) fn add_udp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    udp::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)
+pub(crate) fn add_udp(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    udp::add_to_linker_instance::<_, WasiSockets>(functions, StoreData::sockets)
 }
 
-pub(crate) fn add_create_tcp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    linker.instance(&format!("wasi:sockets/tcp-create-socket@{WASI}"))?.func_wrap(
+pub(crate) fn add_create_tcp(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    functions.func_wrap(
         "create-tcp-socket",
         |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
             returned(create_tcp(store.data_mut(), family))
@@ -60,8 +62,8 @@ pub(crate) fn add_create_tcp(linker: &mut Linker<StoreData>) -> wasmtime::Result
     )
 }
 
-pub(crate) fn add_create_udp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    linker.instance(&format!("wasi:sockets/udp-create-socket@{WASI}"))?.func_wrap_async(
+pub(crate) fn add_create_udp(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
+    functions.func_wrap_async(
         "create-udp-socket",
         |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
             Box::new(async move { returned(create_udp(store.data_mut(), family).await) })
@@ -69,8 +71,7 @@ pub(crate) fn add_create_udp(linker: &mut Linker<StoreData>) -> wasmtime::Result
     )
 }
 
-pub(crate) fn add_lookup(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
-    let mut functions = linker.instance(&format!("wasi:sockets/ip-name-lookup@{WASI}"))?;
+pub(crate) fn add_lookup(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
     functions.resource(
         "resolve-address-stream",
         ResourceType::host::<AddressStream>(),
