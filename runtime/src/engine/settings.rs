@@ -27,17 +27,22 @@ const BACKTRACE_FRAMES: usize = 64;
 /// The extra address space reserved when an unpooled memory outgrows its reservation and is moved, in bytes.
 const GROWTH_RESERVATION: u64 = 1 << 30;
 
-/// Core instances in one component instance: a program, its adapters and shims; an interpreted
-/// language brings its libraries as instances of their own.
-pub(crate) const CORE_INSTANCES_PER_COMPONENT: u32 = 64;
+/// Core instances in one component instance: each part of a composition has a program, its adapters and shims; an
+/// interpreted language brings its libraries as instances of their own.
+pub(crate) const CORE_INSTANCES_PER_COMPONENT: u32 = 4 * MEMORIES_PER_COMPONENT;
+
+/// wasmtime's own data for one component instance, in bytes. A JavaScript engine needs some hundred KiB, and a
+/// composition has one in each part.
+const INSTANCE_DATA_BYTES: usize = 16 << 20;
 
 /// Elements that one table may have: the engines of JavaScript and Python have tens of thousands
 /// of functions in theirs.
 const TABLE_ELEMENTS: usize = 100_000;
 
-/// Core memories and tables in one component instance.
-pub(crate) const MEMORIES_PER_COMPONENT: u32 = 4;
-pub(crate) const TABLES_PER_COMPONENT: u32 = 8;
+/// Core memories and tables in one component instance. Their sizes count towards its limits; their numbers are bounded
+/// only because each takes address space, even if it is empty. These fill the slots that a node gives one component.
+pub(crate) const MEMORIES_PER_COMPONENT: u32 = 256;
+pub(crate) const TABLES_PER_COMPONENT: u32 = 2 * MEMORIES_PER_COMPONENT;
 
 /// The size of a freed memory or table that is wiped in place instead of returned to the kernel.
 /// System calls and page faults cost more than clearing what a short call has touched.
@@ -143,6 +148,7 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
         .total_tables(instances.saturating_mul(2))
         .total_stacks(instances)
         .max_core_instances_per_component(CORE_INSTANCES_PER_COMPONENT)
+        .max_component_instance_size(INSTANCE_DATA_BYTES)
         .max_memories_per_component(MEMORIES_PER_COMPONENT)
         .max_tables_per_component(TABLES_PER_COMPONENT)
         .max_memories_per_module(MEMORIES_PER_COMPONENT)

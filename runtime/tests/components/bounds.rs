@@ -26,6 +26,20 @@ fn of(parts: &str, instances: usize) -> Vec<u8> {
     ))
 }
 
+/// The same with the instances in nested components, as in a composition.
+fn composed(parts: &str, instances: usize) -> Vec<u8> {
+    let pairs = "(instance (instantiate $part))".repeat((instances - 1) / 2);
+    let more = "(core instance (instantiate $m))".repeat((instances - 1) % 2);
+    bytes(&format!(
+        r#"(component
+            (core module $m {parts} (func (export "f") (result i32) (i32.const 7)))
+            (component $part (core instance (instantiate $m)) (core instance (instantiate $m)))
+            (core instance $i (instantiate $m))
+            {pairs} {more}
+            (func (export "f") (result u32) (canon lift (core func $i "f"))))"#
+    ))
+}
+
 async fn f(
     actor: &Actor,
     context: CallContext,
@@ -33,18 +47,29 @@ async fn f(
     actor.call_wave(context, None, "f", "").await
 }
 
+#[tokio::test]
+async fn the_memories_of_all_parts_count_towards_one_limit() {
+    let parts = component(&engine(), &composed("(memory 16)", 8));
+    assert!(parts.needs_release_0_4());
+    let within = |memory| {
+        actor_with(&parts, "t/parts", &Node::new(), Limits { memory, ..Limits::default() }).unwrap()
+    };
+    assert_eq!(f(&within(8 << 20), context()).await.unwrap(), "7");
+    let error = f(&within((8 << 20) - 1), context()).await.unwrap_err();
+    assert!(error.message.contains("memory"), "{error}");
+}
+
 /// Refused at load time with a pool, and at call time without one.
 #[tokio::test]
 async fn too_many_tables_memories_or_core_instances_are_refused_and_named() {
-    let engine = engine();
+    let engine = Engine::new(EngineConfig::default()).unwrap();
     let config = EngineConfig { deterministic: true, ..EngineConfig::default() };
     let (without_pool, node) = (Engine::new(config).unwrap(), Node::new());
     let untimed = || CallContext::untimed(Source::Operator);
     for (part, most, what) in
-        [("(table 1 funcref)", 8, "table"), ("(memory 1)", 4, "memor"), ("", 64, "instance")]
+        [("(table 1 funcref)", 512, "table"), ("(memory 1)", 256, "memor"), ("", 1024, "instance")]
     {
-        let with =
-            |count: usize| if part.is_empty() { of("", count) } else { of(&part.repeat(count), 1) };
+        let with = |count: usize| composed(part, count);
         let most_of_it = with(most);
         assert_eq!(
             f(&actor(&component(&engine, &most_of_it), "t/t", &node), context()).await.unwrap(),
