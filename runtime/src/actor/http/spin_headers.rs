@@ -4,11 +4,23 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use http::{HeaderName, HeaderValue, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use wattle_contracts::call::Source;
 use wattle_contracts::id::ConfigName;
 use wattle_contracts::record::{PathPattern, internal_host_name};
+
+/// The headers that Spin sets on every request, without their prefix `spin-`.
+const NAMES: [&str; 7] = [
+    "base-path",
+    "client-addr",
+    "component-route",
+    "full-url",
+    "matched-route",
+    "path-info",
+    "raw-component-route",
+];
 
 /// The routes of a component, as Spin writes them: `/shop/:id/...`.
 pub(in crate::actor) struct SpinRoutes(Vec<String>);
@@ -31,22 +43,30 @@ impl SpinRoutes {
         Some(Self(routes))
     }
 
-    /// Sets the headers on `request`, replacing any that the client sent. Returns whether a route matches.
-    pub(super) fn set_headers<B>(&self, source: &Source, request: &mut Request<B>) -> bool {
+    /// Sets the headers of `routes` on `request`. Returns false if none of them matches.
+    ///
+    /// Those that the client sent are removed even without routes, since a manifest that was not imported may lack them.
+    pub(super) fn set_headers<B>(
+        routes: Option<&Self>,
+        source: &Source,
+        request: &mut Request<B>,
+    ) -> bool {
+        let headers = request.headers_mut();
+        for name in headers.keys().filter(|name| is_reserved(name)).cloned().collect::<Vec<_>>() {
+            headers.remove(name);
+        }
+        let Some(Self(routes)) = routes else { return true };
         let uri = request.uri().clone();
         // Another component that asks for this one by name bypasses the routes.
         let found = match (source, uri.host().and_then(internal_host_name)) {
             (Source::Component(_), Some(_)) => matched("/...", uri.path()),
-            _ => self.0.iter().find_map(|route| matched(route, uri.path())),
+            _ => routes.iter().find_map(|route| matched(route, uri.path())),
         };
         let Some(matched) = found else {
             return false;
         };
         let headers = request.headers_mut();
-        let sent = headers.keys().filter(|name| name.as_str().starts_with("spin-"));
-        for name in sent.cloned().collect::<Vec<_>>() {
-            headers.remove(name);
-        }
+        let client = client_address(source, headers);
         let mut set = |name: &str, value: &str| {
             if let (Ok(name), Ok(value)) =
                 (HeaderName::try_from(name), HeaderValue::try_from(value))
@@ -56,6 +76,7 @@ impl SpinRoutes {
         };
         let Matched { route, parameters, rest } = matched;
         set("spin-full-url", &uri.to_string());
+        set("spin-client-addr", &client.to_string());
         set("spin-base-path", "/");
         set("spin-matched-route", route);
         set("spin-raw-component-route", route);
@@ -66,6 +87,19 @@ impl SpinRoutes {
         }
         true
     }
+}
+
+fn is_reserved(name: &HeaderName) -> bool {
+    let name = name.as_str().strip_prefix("spin-");
+    name.is_some_and(|name| NAMES.contains(&name) || name.starts_with("path-match-"))
+}
+
+/// The peer of the gateway's connection, whose port is not known here. A request from within the app has none, as in Spin.
+fn client_address(source: &Source, headers: &HeaderMap) -> SocketAddr {
+    // The gateway writes the last address. Those before it come from a proxy, which may have taken them from the client.
+    let chain = headers.get("x-forwarded-for").filter(|_| matches!(source, Source::Gateway));
+    let last = chain.and_then(|chain| chain.to_str().ok()?.rsplit(',').next()?.trim().parse().ok());
+    SocketAddr::new(last.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), 0)
 }
 
 fn matched<'a>(route: &'a str, path: &'a str) -> Option<Matched<'a>> {
@@ -79,11 +113,18 @@ fn matched<'a>(route: &'a str, path: &'a str) -> Option<Matched<'a>> {
 mod tests {
     use super::*;
 
+    fn forged(url: &str) -> Request<()> {
+        let names = NAMES.into_iter().chain(["path-match-role"]);
+        let request = Request::get(url).header("x-forwarded-for", "10.0.0.1, 2001:db8::7");
+        let with =
+            |request: http::request::Builder, name| request.header(format!("spin-{name}"), "x");
+        names.fold(request, with).body(()).unwrap()
+    }
+
     fn told(routes: &str, url: &str) -> Option<BTreeMap<String, String>> {
         let config = BTreeMap::from([(ConfigName::SPIN_ROUTES.to_owned(), routes.to_owned())]);
-        let request = Request::get(url).header("spin-path-match-role", "admin");
-        let mut request = request.body(()).unwrap();
-        SpinRoutes::of(&config).unwrap().set_headers(&Source::Gateway, &mut request).then(|| {
+        let (routes, mut request) = (SpinRoutes::of(&config), forged(url));
+        SpinRoutes::set_headers(routes.as_ref(), &Source::Gateway, &mut request).then(|| {
             let all = request.headers().iter();
             all.map(|(name, value)| (name.to_string(), value.to_str().unwrap().into())).collect()
         })
@@ -94,16 +135,31 @@ mod tests {
         let url = "https://shop.example/carts/7/items/2?all=1";
         let expected = [
             ("spin-base-path", "/"),
+            ("spin-client-addr", "[2001:db8::7]:0"),
             ("spin-component-route", "/carts/:cart_id"),
             ("spin-full-url", url),
             ("spin-matched-route", "/carts/:cart_id/..."),
             ("spin-path-info", "/items/2"),
             ("spin-path-match-cart-id", "7"),
             ("spin-raw-component-route", "/carts/:cart_id/..."),
+            ("x-forwarded-for", "10.0.0.1, 2001:db8::7"),
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(told("/carts/:cart_id/...", url), Some(expected.into()));
         assert!(SpinRoutes::of(&BTreeMap::new()).is_none());
+    }
+
+    #[test]
+    fn a_client_forges_no_header_of_a_component_without_routes() {
+        let mut request = forged("http://a/");
+        assert!(SpinRoutes::set_headers(None, &Source::Gateway, &mut request));
+        assert_eq!(Vec::from_iter(request.headers().keys()), ["x-forwarded-for"]);
+    }
+
+    #[test]
+    fn a_component_can_not_pass_on_an_address_as_that_of_the_client() {
+        let source = Source::Component("shop/web".parse().unwrap());
+        assert_eq!(client_address(&source, forged("/").headers()).to_string(), "0.0.0.0:0");
     }
 
     #[test]

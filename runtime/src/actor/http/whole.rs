@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body::Body as _;
 use tokio::sync::oneshot;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wattle_contracts::call::{CallError, ErrorKind};
 
-use super::{Begun, Head};
+use super::{Begun, Head, SpinRoutes};
 use crate::actor::{Actor, Shared};
 use crate::host_services::CallContext;
 use crate::http_body::HttpBody;
@@ -25,9 +25,14 @@ impl Actor {
     pub async fn http_whole(
         &self,
         context: CallContext,
-        request: Request<HttpBody>,
+        mut request: Request<HttpBody>,
         most: usize,
     ) -> Result<Response<Bytes>, CallError> {
+        if !SpinRoutes::set_headers(self.spin_routes.as_ref(), &context.source, &mut request) {
+            let mut response = Response::new(Bytes::new());
+            *response.status_mut() = StatusCode::NOT_FOUND;
+            return Ok(response);
+        }
         let trace = context.trace;
         let counter = self.shared.outcomes.of_request(&request);
         let Begun { mut guest, head, .. } = self.begin(context, request)?;
