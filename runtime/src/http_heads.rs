@@ -1,8 +1,19 @@
 //! The heads of HTTP messages, as they travel between nodes.
 
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use wattle_contracts::http::HttpFields;
 use wattle_contracts::provider::{HttpRequestHead, HttpResponseHead};
+
+/// The media type of gRPC.
+pub const GRPC: &str = "application/grpc";
+
+/// Whether these are the headers of a gRPC request or response. gRPC-Web is ordinary HTTP.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    let media_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let rest = media_type.and_then(|value| value.strip_prefix(GRPC.as_bytes()));
+    matches!(rest, Some([] | [b'+' | b';', ..]))
+}
 
 /// The head of a request.
 pub fn request_head<B>(request: &Request<B>) -> HttpRequestHead {

@@ -23,10 +23,11 @@ use wattle_runtime_wasi::http::Head;
 pub(super) use self::handler::Handler;
 pub(super) use self::spin_headers::SpinRoutes;
 use super::{Actor, Shared};
-use crate::deadline::MovingDeadline;
+use crate::deadline::{Client, MovingDeadline};
 use crate::host::REQUEST_HANDLER;
 use crate::host_services::CallContext;
 use crate::http_body::{BodyError, HttpBody};
+use crate::http_heads::is_grpc;
 use crate::trap;
 
 impl Actor {
@@ -39,11 +40,7 @@ impl Actor {
         context: CallContext,
         mut request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        if self
-            .spin_routes
-            .as_ref()
-            .is_some_and(|routes| !routes.set_headers(&context.source, &mut request))
-        {
+        if !SpinRoutes::set_headers(self.spin_routes.as_ref(), &context.source, &mut request) {
             let mut response = Response::new(HttpBody::empty());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return Ok(response);
@@ -95,6 +92,8 @@ impl Actor {
             },
             Ok(Event::Head(Ok(head))) => {
                 let response = self.shared.response(head)?;
+                let is_grpc = is_grpc(response.headers());
+                deadline.set_client(if is_grpc { Client::Watched } else { Client::Unwatched });
                 self.finish_in_background(guest, trace, broken.clone(), deadline.clone());
                 Ok(response.map(|body| HttpBody::new(Streaming { body, broken, moving: deadline })))
             }
@@ -111,7 +110,7 @@ impl Actor {
     ) {
         let shared = self.shared.clone();
         self.component.engine().spawn_background(async move {
-            let error = match deadline.limit(&mut guest).await {
+            let error = match deadline.limit_component(&mut guest).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error,
                 Err(_) => shared.deadline_error(),
@@ -230,6 +229,12 @@ struct Streaming {
     body: HyperOutgoingBody,
     broken: Arc<OnceLock<CallError>>,
     moving: Arc<MovingDeadline>,
+}
+
+impl Drop for Streaming {
+    fn drop(&mut self) {
+        self.moving.set_client(Client::None);
+    }
 }
 
 impl Body for Streaming {

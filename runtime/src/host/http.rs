@@ -4,13 +4,16 @@ use std::sync::{Arc, LazyLock};
 
 use http::HeaderName;
 use http_body_util::BodyExt;
+use tokio::time::Instant;
 use wasmtime_wasi_http::{
     DEFAULT_FORBIDDEN_HEADERS, Error, ForbiddenHeaderFilter, RequestOptions, WasiBody,
     WasiHttpHooks,
 };
 
+use crate::deadline::{MAX_QUIET, MovingDeadline};
 use crate::host_services::HttpTimeouts;
 use crate::http_body::HttpBody;
+use crate::http_heads::is_grpc;
 use crate::state::ActiveCall;
 
 /// The interface through which a component handles HTTP requests.
@@ -72,7 +75,7 @@ impl WasiHttpHooks for ActiveCall {
         options: Option<RequestOptions>,
         _written: Rest,
     ) -> Box<dyn Future<Output = Result<(http::Response<WasiBody>, Rest), Error>> + Send> {
-        let context = match self.outbound() {
+        let mut context = match self.outbound() {
             Ok(context) => context,
             Err(error) => {
                 return Box::new(async move { Err(Error::InternalError(Some(error.message))) });
@@ -82,6 +85,12 @@ impl WasiHttpHooks for ActiveCall {
             return Box::new(async { Err(Error::ConnectionLimitReached) });
         };
         let (actor, deadline) = (self.actor.clone(), self.deadline.clone());
+        let moving = deadline.moving().filter(|_| is_grpc(request.headers()));
+        let stream = moving.map(MovingDeadline::outgoing_stream);
+        if moving.is_some_and(|deadline| deadline.has_client()) {
+            // Many servers send their head only with the first message. A provider on another node must wait for it too.
+            context.deadline = context.deadline.max(Instant::now() + MAX_QUIET);
+        }
         let is_rehearsed = actor.host_services.clock_and_random().is_some();
         let options = options.unwrap_or_default();
         let timeouts = HttpTimeouts {
@@ -105,7 +114,7 @@ impl WasiHttpHooks for ActiveCall {
             let response = response.map(|body| {
                 // The request stays outstanding until its body is read or dropped.
                 let body = body.map_frame(move |frame| {
-                    let _ = &place;
+                    let _ = (&place, &stream);
                     frame
                 });
                 body.map_err(Into::into).boxed_unsync()

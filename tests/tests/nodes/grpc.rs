@@ -41,17 +41,26 @@ async fn call(
     upstream: &str,
     methods: &[&str],
 ) -> Vec<String> {
-    let mut client = tokio::process::Command::from(peer("call"));
+    let mut client = peer("call");
     client.args([&gateway.to_string(), certificate, upstream]).args(methods);
+    lines(client).await
+}
+
+async fn lines(client: Command) -> Vec<String> {
+    let mut client = tokio::process::Command::from(client);
     let output = client.kill_on_drop(true).output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().lines().map(Into::into).collect()
 }
 
+fn has_grpcio() -> bool {
+    let import = Command::new(PYTHON).args(["-c", "import grpc"]).output();
+    import.is_ok_and(|import| import.status.success())
+}
+
 #[tokio::test]
 async fn a_component_serves_and_calls_grpc_with_streams_and_errors() {
-    let import = Command::new(PYTHON).args(["-c", "import grpc"]).output();
-    if !import.is_ok_and(|import| import.status.success()) {
+    if !has_grpcio() {
         let test = "a_component_serves_and_calls_grpc_with_streams_and_errors";
         return left_out(test, "python3-grpcio is not installed");
     }
@@ -100,4 +109,40 @@ async fn a_component_serves_and_calls_grpc_with_streams_and_errors() {
             assert!(outcomes[index].starts_with(expected), "{outcomes:#?}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_quiet_stream_outlasts_the_idle_timeout_but_not_a_time_limit() {
+    if !has_grpcio() {
+        let test = "a_quiet_stream_outlasts_the_idle_timeout_but_not_a_time_limit";
+        return left_out(test, "python3-grpcio is not installed");
+    }
+    let mesh = TestMesh::new().await;
+    let certificate = Certificate::write(mesh.folder(), "localhost");
+    let [plain, secure] = [(); 2].map(|()| ports::tcp());
+    let mut server = peer("serve");
+    server.args([plain.to_string(), secure.to_string()]).args([certificate.file, certificate.key]);
+    let mut server = Server::start("grpc", server, mesh.folder(), &[plain.port()]).await;
+    server.until("serve", async || server.log().find("ready").ok_or("it is starting")).await;
+    let nodes = ["a", "b"].map(|name| mesh.node(name).http().args(["--http-timeout", "4"]));
+    let [a, b] = Up::start_all(nodes).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let paused = async |gateway: SocketAddr, upstream: &str| {
+        let mut client = peer("pause");
+        client.args([&gateway.to_string(), upstream, "10"]);
+        lines(client).await.concat()
+    };
+    let (local, remote, upstream) = (a.http().await, b.http().await, format!("http://{plain}"));
+
+    for (limits, expected) in [("", "[1, 2] OK"), ("limits = { time = \"5s\" }\n", "[1] INTERNAL")]
+    {
+        let app = APP.replace("uses =", &format!("{limits}uses ="));
+        let app = ManifestText::new(&app).and(&format!("hosts = [\"{plain}\"]\n"));
+        let app = app.on("component.probe", "a").on("provider.web", "b");
+        b.run(&app.write(&mesh, "app.toml").await, "probe/probe", &a).await;
+        let outcomes =
+            tokio::join!(paused(local, ""), paused(remote, ""), paused(remote, &upstream));
+        assert_eq!(<[String; 3]>::from(outcomes), [expected; 3]);
+    }
+    server.stop();
 }

@@ -10,8 +10,9 @@ use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_runtime::HttpBody;
+use wattle_runtime::http_heads::GRPC;
+pub use wattle_runtime::http_heads::is_grpc;
 
-const MEDIA_TYPE: &str = "application/grpc";
 const STATUS: &str = "grpc-status";
 const MESSAGE: &str = "grpc-message";
 const DETAILS: &str = "grpc-status-details-bin";
@@ -22,19 +23,12 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// Maximum length of a status message before encoding, in characters. Clients accept 8 KiB of trailers.
 const MAX_MESSAGE_CHARS: usize = 512;
 
-/// Whether these are the headers of a gRPC request or response. gRPC-Web is ordinary HTTP.
-pub fn is_grpc(headers: &HeaderMap) -> bool {
-    let media_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    let rest = media_type.and_then(|value| value.strip_prefix(MEDIA_TYPE.as_bytes()));
-    matches!(rest, Some([] | [b'+' | b';', ..]))
-}
-
 /// Makes the response to a gRPC request end with a status, in the frame that ends the stream.
 pub async fn with_final_status(response: Response<HttpBody>) -> Response<HttpBody> {
     if let Some(error) = response.extensions().get::<CallError>() {
         let mut failed = Response::new(HttpBody::empty());
         *failed.headers_mut() = status_of(error.kind, &error.to_string());
-        failed.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        failed.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
         return failed;
     }
     if !is_grpc(response.headers()) {

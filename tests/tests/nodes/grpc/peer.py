@@ -1,7 +1,9 @@
 """A gRPC client and server of the service `test.Probe`, whose messages are plain bytes."""
 
+import contextlib
 import queue
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -73,8 +75,28 @@ def dialogue(method: grpc.StreamStreamMultiCallable, metadata: list[tuple[str, s
     return replies, stream
 
 
+def pause(address: str, upstream: str, seconds: str) -> None:
+    """Sends two messages with a silence between them, and prints the replies and the status."""
+
+    def requests() -> Iterator[bytes]:
+        yield b"1"
+        time.sleep(float(seconds))
+        yield b"2"
+
+    channel = grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+    metadata = [("upstream", upstream)] if upstream else []
+    stream = channel.stream_stream("/test.Probe/Echo")(requests(), TIMEOUT_SECONDS, metadata)
+    replies: list[int] = []
+    with contextlib.suppress(grpc.RpcError):
+        for reply in stream:
+            replies.append(int(reply))
+    print(replies, stream.code().name)
+
+
 if __name__ == "__main__":
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
+    elif sys.argv[1] == "pause":
+        pause(*sys.argv[2:])
     else:
         call(*sys.argv[2:])
