@@ -6,6 +6,7 @@ use wasi_preview1_component_adapter_provider as preview1;
 use wasmparser::{Encoding, Parser, Payload};
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata, metadata};
 
+use crate::superseded::SupersededSdk;
 use crate::{Interfaces, wit};
 
 /// An error from converting a file into a component.
@@ -30,6 +31,10 @@ pub fn componentize<'a>(
     }
     let mut module = Cow::Borrowed(bytes);
     let is_typed = metadata::decode(bytes).map_err(chained)?.0.is_some();
+    // Without types, the result would be a component that exports nothing.
+    if let Some(sdk) = SupersededSdk::of(bytes).filter(|_| !is_typed && interfaces.is_none()) {
+        return Err(chained(sdk));
+    }
     if let Some(interfaces) = interfaces.filter(|_| !is_typed) {
         let (resolve, world) = wit::read(interfaces).map_err(chained)?;
         embed_component_metadata(module.to_mut(), &resolve, world, StringEncoding::UTF8)

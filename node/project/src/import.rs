@@ -19,10 +19,11 @@ use std::{fs, io};
 use serde_json::Value;
 use toml::Table;
 use wattle_contracts::id::LocalName;
-use wattle_contracts::manifest::{Manifest, ManifestError, Text, as_toml, decode};
+use wattle_contracts::manifest::{Manifest, ManifestError, Text, as_toml, decode, read_limited};
 use wattle_contracts::redact::redact;
 
 use self::draft::Draft;
+use crate::superseded::SupersededSdk;
 
 /// The folder, beside the manifest, for files that need a different layout in Wattle.
 const COPIES: &str = "imported";
@@ -85,6 +86,8 @@ enum ImportError {
     DuplicateComponent(LocalName),
     #[error("the component `{0}` is used, but not declared")]
     UnknownComponent(String),
+    #[error("the component `{0}` can't run: {1}")]
+    Superseded(LocalName, SupersededSdk),
     #[error("--variable {0}: the manifest declares no such variable")]
     UnknownVariable(String),
     #[error("--sqlite: no component has the database `{0}` in its `sqlite_databases`")]
@@ -173,6 +176,10 @@ fn of_yaml(at: Text<'_>, folder: &Path, options: &ImportOptions) -> Result<Draft
         _ => Err(ImportError::SeveralApplications),
     };
     draft.map_err(|why| at.error(0..0, why))
+}
+
+fn read(path: &Path, max: usize) -> Option<Vec<u8>> {
+    path.is_file().then(|| read_limited(fs::File::open(path).ok()?, max).ok())?
 }
 
 fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, ImportError> {

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use toml::Value;
+use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{ConfigName, LocalName};
 use wattle_contracts::record::Grant;
 
@@ -21,7 +22,8 @@ pub(super) use self::schema::App;
 use self::schema::{Build, Commands, Component, Source};
 use self::variables::{Unset, Variables};
 use super::draft::numbered;
-use super::{Draft, ImportError, ImportOptions};
+use super::{Draft, ImportError, ImportOptions, read};
+use crate::superseded::SupersededSdk;
 
 /// Component settings that don't affect how it runs, or that another note covers.
 const SILENT: &[&str] = &["description", "targets", "tool", "dependencies_inherit_configuration"];
@@ -81,6 +83,7 @@ fn take_components(app: &mut App) -> Result<Vec<(String, Component)>, ImportErro
 /// Converts a component's source, build command and dependencies.
 fn code(draft: &mut Draft, name: &LocalName, component: &Component) -> Result<(), ImportError> {
     draft.component(name)?.wasm = location(draft, name, &component.source);
+    check_sdk(draft, name)?;
     if let Some(Build { command, workdir }) = &component.build {
         let command = match command {
             Commands::One(command) => command.clone(),
@@ -127,6 +130,19 @@ fn code(draft: &mut Draft, name: &LocalName, component: &Component) -> Result<()
             .note(name, "its dependencies are `adapters`, which share its configuration and links");
     }
     Ok(())
+}
+
+/// Refuses a component that has been built with a superseded SDK. `deploy` checks those that it builds or downloads.
+fn check_sdk(draft: &mut Draft, name: &LocalName) -> Result<(), ImportError> {
+    let folder = draft.folder.clone();
+    let component = draft.component(name)?;
+    let has_route = component.config.contains_key(ConfigName::SPIN_ROUTES);
+    let file = read(&folder.join(&component.wasm), MAX_ARTIFACT);
+    match file.and_then(|file| SupersededSdk::of(&file)) {
+        // Some of these also export a Redis handler that nodes can call.
+        Some(sdk) if has_route || !sdk.has_types => Err(ImportError::Superseded(name.clone(), sdk)),
+        _ => Ok(()),
+    }
 }
 
 fn location(draft: &mut Draft, name: &LocalName, source: &Source) -> PathBuf {

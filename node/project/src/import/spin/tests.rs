@@ -1,4 +1,5 @@
 use crate::import::testing::{AppFolder, refusal};
+use crate::superseded::tests::exporting;
 use crate::{ImportOptions, Imported};
 
 /// A manifest that ends in the table of the component `web`.
@@ -334,4 +335,24 @@ fn sql_files_become_migrations_in_their_order() {
     assert!(import("SELECT '", "old").unwrap_err().to_string().contains("y.txt can't be read"));
     import("SELECT 1", "old").unwrap();
     assert_eq!(app.files("imported"), ["databases/old/001_y.sql"]);
+}
+
+#[test]
+fn a_component_of_a_superseded_sdk_is_refused_unless_its_trigger_can_be_served() {
+    let route = "[[trigger.http]]\nroute = '/'\ncomponent = 'web'";
+    let import = |export: &str, trigger: &str| {
+        let app = AppFolder::new();
+        app.write("a.wasm", exporting(&[export, "spin-sdk-language-rust", "spin-sdk-version-1-5"]));
+        app.import_with("spin.toml", &format!("{WEB}{trigger}"), &ImportOptions::default())
+    };
+    let typed = "fermyon:spin/inbound-http#handle-request";
+    for (export, trigger) in [("handle-redis-message", ""), (typed, route)] {
+        let error = import(export, trigger).unwrap_err().to_string();
+        assert!(
+            error.contains("`web` can't run: it was built with Spin's Rust SDK 1.5"),
+            "{error}"
+        );
+    }
+    import(typed, "").unwrap();
+    import("wasi:http/incoming-handler@0.2.0-rc-2023-10-18#handle", route).unwrap();
 }

@@ -1,12 +1,14 @@
 //! The interfaces of a project's component. `wash dev` links by these, so its configuration doesn't list them.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 
 use wasmparser::{Parser, Payload};
 use wattle_contracts::artifact::MAX_ARTIFACT;
-use wattle_contracts::manifest::{MAX_TEXT_FILE, read_limited};
+use wattle_contracts::manifest::MAX_TEXT_FILE;
+
+use crate::import::read;
 
 pub(super) const HTTP_HANDLERS: [&str; 2] = ["wasi:http/incoming-handler", "wasi:http/handler"];
 pub(super) const HTTP_CLIENTS: [&str; 2] = ["wasi:http/outgoing-handler", "wasi:http/client"];
@@ -65,8 +67,4 @@ impl InterfaceNames {
 
 fn unversioned(name: &str) -> Option<String> {
     name.trim().split(['@', ';']).next().filter(|name| name.contains('/')).map(str::to_owned)
-}
-
-fn read(path: &Path, max: usize) -> Option<Vec<u8>> {
-    path.is_file().then(|| read_limited(File::open(path).ok()?, max).ok())?
 }
