@@ -15,6 +15,7 @@ export const incomingHandler = {
     try {
       console.log(note(subject, body));
     } catch (error) {
+      console.error(error);
       // The interface's error type is a string. Throwing anything else terminates the component.
       throw (error as Error).message;
     }
