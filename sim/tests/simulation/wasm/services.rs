@@ -39,7 +39,9 @@ fn a_service_polls_a_scripted_device_through_an_outage_and_the_run_is_determinis
     let outage = "[[fault]]\nat = '40s'\nfor = '20s'\nrefuse = 'plc.example'\n";
     let outcome = played("modbus", outage);
     assert!(outcome.has_passed(), "{:#?}", outcome.verdict);
-    assert!((20..50).contains(&(polls(&calm) - polls(&outcome))), "{}", polls(&outcome));
+    // The outage, and at most the longest restart delay. A poll takes a little over a second.
+    let missed = polls(&calm) - polls(&outcome);
+    assert!((15..50).contains(&missed), "{missed}");
     let again = std::thread::spawn(|| played("modbus", outage)).join().unwrap();
     assert_eq!(outcome.trace, again.trace);
 }
