@@ -518,9 +518,8 @@ mod tests {
         assert_eq!(RecordBody::of_app(app).with_app(moved.clone()).app().as_deref(), Some(&moved));
     }
 
-    #[test]
-    fn adapters_are_stored_beside_the_component_fields_of_the_first_version() {
-        let component = ComponentSpec {
+    fn component() -> ComponentSpec {
+        ComponentSpec {
             digest: Digest::of(b"web"),
             publisher: PublisherKey::from_bytes([1; 32]),
             size: 3,
@@ -536,7 +535,12 @@ mod tests {
             spread: None,
             service: false,
             per: None,
-        };
+        }
+    }
+
+    #[test]
+    fn adapters_are_stored_beside_the_component_fields_of_the_first_version() {
+        let component = component();
         let signed = PublisherKey::from_bytes([2; 32]);
         let adapters = vec![
             AdapterSpec { digest: Digest::of(b"own"), publisher: Some(signed) },
@@ -591,7 +595,8 @@ mod tests {
         let mut hashing = plain.clone();
         let contract = "wattle:passwords/hashing@0.1.0".parse().unwrap();
         let import = crate::record::ImportSpec { contract, functions: vec!["hash".into()] };
-        hashing.components.values_mut().last().unwrap().imports.push(import);
+        let login = ComponentSpec { imports: vec![import], ..component() };
+        hashing.components.insert("login".parse().unwrap(), login);
         for app in [retrying, retaining, hashing] {
             assert!(app.needs_release_0_4());
             let body = RecordBody::of_app(app.clone());
