@@ -103,6 +103,8 @@ def rows() -> None:
     for statement in "SELECT 1", "SELECT $2", "SELECT $1; SELECT 2":
         with fails("syntax"):
             db.execute(statement, 1)
+    with fails("syntax"):
+        db.execute("SELECT $1", float("nan"))
 
 
 def transactions() -> None:
@@ -220,6 +222,33 @@ def database_api() -> None:
     assert sql.Database().query(int, "SELECT id FROM parts ORDER BY id") == [1, 3]
 
 
+def row_ids() -> None:
+    connection = dbapi.connect(autocommit=True)
+    connection.execute("CREATE TABLE tags (id INTEGER PRIMARY KEY, name TEXT UNIQUE)")
+    first = connection.execute("INSERT INTO tags (name) VALUES ('a')")
+    second = connection.execute("WITH new(name) AS (SELECT lower('B')) INSERT INTO tags (name) SELECT name FROM new")
+    assert (second.lastrowid, second.rowcount) == (2, 1)
+    third = connection.execute("INSERT INTO tags (name) VALUES ('c')")
+    with fails("constraint"):
+        connection.execute("INSERT INTO tags (name) VALUES ('d'), ('a')")
+    for cursor in first, third:
+        with fails("invalid"):
+            _ = cursor.lastrowid
+    assert (
+        connection.cursor().executemany("INSERT OR IGNORE INTO tags (name) VALUES (?)", [["d"], ["a"]]).lastrowid == 4
+    )
+    assert connection.execute("WITH old AS (SELECT 1) DELETE FROM tags WHERE id > (SELECT * FROM old)").rowcount == 3
+
+
+def switching_to_autocommit() -> None:
+    connection = dbapi.connect()
+    connection.execute("CREATE TABLE switches (id INTEGER)")
+    connection.autocommit = True
+    connection.execute("INSERT INTO switches VALUES (1)")
+    connection.close()
+    assert sql.Database().query(int, "SELECT id FROM switches") == [1]
+
+
 def hashing() -> None:
     stored = passwords.hash("sésame")
     assert stored.startswith("$argon2id$v=19$m=19456,t=2,p=1$") and stored != passwords.hash("sésame")
@@ -303,6 +332,8 @@ ALL = (
     transaction_statements,
     outbox_in_transaction_statements,
     database_api,
+    row_ids,
+    switching_to_autocommit,
     hashing,
     broadcasting,
     objects,

@@ -4,7 +4,8 @@ from pathlib import Path
 from unittest import mock
 
 import checks
-from wattle_sdk import kv, messages, passwords, sql, testing, websockets
+from wattle_sdk import dbapi, kv, messages, passwords, sql, testing, websockets
+from wattle_sdk.dbapi._statement import prepare
 
 
 class Fakes(unittest.TestCase):
@@ -41,6 +42,37 @@ class Fakes(unittest.TestCase):
         self.assertEqual((messages.cancel("a"), messages.outcome(sent).state), (False, "expired"))
         [(site, late)] = testing.sent()
         self.assertEqual(testing.deliver(print, late, site).state, "expired")
+
+    def test_top_level_connections_outlive_a_reset(self) -> None:
+        database, connection = sql.Database(), dbapi.connect()
+        for _ in range(2):
+            database.execute("CREATE TABLE ids (id INTEGER)")
+            self.assertEqual(connection.execute("INSERT INTO ids VALUES (1)").rowcount, 1)
+            testing.reset()
+        connection.rollback()
+
+    def test_the_end_of_a_call_rolls_back_what_its_handler_has_left_open(self) -> None:
+        connection = dbapi.connect()
+
+        def forget_to_commit(message: messages.Message) -> None:
+            connection.execute("INSERT INTO ids VALUES (1)")
+            if messages.is_request():
+                messages.reply("")
+
+        sql.Database().execute("CREATE TABLE ids (id INTEGER)")
+        messages.publish_durable("a", "")
+        self.assertEqual(testing.deliver(forget_to_commit, testing.published()[0], "north").state, "handled")
+        self.assertEqual(sql.Database().query(int, "SELECT id FROM ids"), [])
+
+        testing.respond("a", forget_to_commit)
+        with sql.Database("callers").transaction() as transaction:
+            messages.request("a", "", timeout=1)
+            transaction.execute("CREATE TABLE kept (id INTEGER)")
+        self.assertEqual(connection.execute("SELECT id FROM ids").fetchall(), [])
+
+    def test_the_tables_of_with_do_not_decide_what_a_statement_is(self) -> None:
+        statement = prepare("WITH moved AS (DELETE FROM a RETURNING *) INSERT INTO b SELECT * FROM moved", ())
+        self.assertEqual((statement.verb, statement.has_returning), ("insert", False))
 
     def test_a_counter_keeps_its_expiry(self) -> None:
         kv.Bucket().set("count", 1, ttl=2)

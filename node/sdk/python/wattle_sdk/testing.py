@@ -4,8 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 
-from ._fakes import migrations, outbox
-from ._fakes.sql import Connection
+from ._fakes import migrations, outbox, sql
 from ._fakes.state import Client, state
 from ._host import to_bytes
 from .messages import Message, Outcome, _lift, _lift_outcome
@@ -14,8 +13,7 @@ from .websockets import Connection as WebSocket
 
 def reset() -> None:
     """Empties all fakes."""
-    for database in state.databases.values():
-        database.close()
+    sql.close_databases()
     state.clear()
 
 
@@ -69,6 +67,7 @@ def deliver(handler: Callable[[Message], None], message: Message, origin: str) -
 
     The outcome is `handled`, `parked` after a rejection, or `waiting` after any other exception. If the message is one
     of `sent`, its sender sees that outcome too. If it has expired, the handler is not called.
+    As on a node, a transaction that the handler leaves open is rolled back.
     """
     found = next((one for one in state.outbox.sent if _lift(one.message).id == message.id), None)
     if found is not None and isinstance(found.outcome, outbox.MessageOutcome_Expired):
@@ -76,7 +75,8 @@ def deliver(handler: Callable[[Message], None], message: Message, origin: str) -
     handling = state.handling = SimpleNamespace(origin=origin, rejection=None)
     case: object = outbox.MessageOutcome_Handled()
     try:
-        handler(message)
+        with sql.call():
+            handler(message)
     except Exception:
         case = outbox.MessageOutcome_Waiting()
     state.handling = None
@@ -89,10 +89,10 @@ def deliver(handler: Callable[[Message], None], message: Message, origin: str) -
 
 def respond(subject: str, handler: Callable[[Message], None]) -> None:
     """Passes the requests on `subject` to a message handler."""
-    state.responders[subject] = lambda message: handler(_lift(message))
+    state.responders[subject] = sql.call()(lambda message: handler(_lift(message)))
 
 
 def migrate(folder: str | Path, database: str = "default") -> None:
     """Applies the migrations in a folder, and those in a subfolder to the database of its name."""
     for name, script in migrations.scripts(Path(folder), database):
-        Connection.open(name).database.executescript(script + "\n; PRAGMA foreign_keys = ON")
+        sql.Connection.open(name).database.executescript(script + "\n; PRAGMA foreign_keys = ON")

@@ -1,10 +1,13 @@
 """SQLite in memory, with a node's rules for parameters, transactions and errors."""
 
+import math
 import re
 import sqlite3
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from types import SimpleNamespace
+from weakref import WeakSet
 
 from .._error import Error
 from .control import Control, parse
@@ -16,6 +19,9 @@ _TOKEN = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|\$(\d+)(?:::\w+)?""",
 
 # The savepoint that stands for the statement BEGIN inside a transaction from the function `begin`.
 _BLOCK = "wattle_block"
+
+# The sessions that the test has used, followed by those of each call that is being handled, innermost last.
+_used: list["WeakSet[Session]"] = [WeakSet()]
 
 
 @dataclass
@@ -78,8 +84,17 @@ class Open:
 
 
 class Session:
-    def __init__(self, database: sqlite3.Connection, transaction: Open | None = None) -> None:
-        self.database, self._open = database, transaction
+    def __init__(self, name: str, transaction: Open | None = None) -> None:
+        self._name, self._open = name, transaction
+        _used[-1].add(self)
+
+    @property
+    def database(self) -> sqlite3.Connection:
+        """Found anew at each use, because a top-level session outlives `testing.reset`."""
+        if self._name not in state.databases:
+            state.databases[self._name] = sqlite3.connect(":memory:", isolation_level=None)
+            state.databases[self._name].execute("PRAGMA foreign_keys = ON")
+        return state.databases[self._name]
 
     def __del__(self) -> None:
         # The garbage collector may run on a thread that SQLite refuses.
@@ -93,6 +108,7 @@ class Session:
         return 0 if self.database.total_changes == before else int(changes)
 
     def query(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
+        _used[-1].add(self)
         if control := parse(statement, bool(parameters)):
             self._control(control)
             return SimpleNamespace(columns=[], types=[], rows=[])
@@ -112,13 +128,10 @@ class Connection(Session):
 
     @staticmethod
     def open(name: str) -> "Connection":
-        if name not in state.databases:
-            state.databases[name] = sqlite3.connect(":memory:", isolation_level=None)
-            state.databases[name].execute("PRAGMA foreign_keys = ON")
-        return Connection(state.databases[name])
+        return Connection(name)
 
     def begin(self) -> "Transaction":
-        return Transaction(self.database, self._begin())
+        return Transaction(self._name, self._begin())
 
     def _begin(self) -> Open:
         if self._open:
@@ -181,6 +194,28 @@ class Transaction(Session):
             transaction.control_savepoint(Control("savepoint", _BLOCK))
 
 
+@contextmanager
+def call() -> Iterator[None]:
+    """A call to a handler, at whose end a node rolls back the transactions that it has left open."""
+    _used.append(WeakSet())
+    try:
+        yield
+    finally:
+        _roll_back(_used.pop())
+
+
+def close_databases() -> None:
+    for sessions in _used:
+        _roll_back(sessions)
+    for database in state.databases.values():
+        database.close()
+
+
+def _roll_back(sessions: "WeakSet[Session]") -> None:
+    for session in list(sessions):
+        session._end(commit=False)
+
+
 def _run_alone(database: sqlite3.Connection, statement: str, parameters: list[Value]) -> SimpleNamespace:
     if database.in_transaction:
         raise Error("busy", "a transaction is open on this database: run the statement in it")
@@ -188,6 +223,10 @@ def _run_alone(database: sqlite3.Connection, statement: str, parameters: list[Va
 
 
 def _run(database: sqlite3.Connection, statement: str, parameters: list[Value]) -> SimpleNamespace:
+    for number, parameter in enumerate(parameters, 1):
+        if isinstance(parameter.value, float) and math.isnan(parameter.value):
+            why = f"the parameter ${number} is NaN, which SQLite would turn into NULL: pass None or a string"
+            raise Error("syntax", why)
     # SQLite would number `$2` in the order of appearance.
     text = _TOKEN.sub(lambda token: f"?{token[1]}" if token[1] else token[0], statement)
     try:

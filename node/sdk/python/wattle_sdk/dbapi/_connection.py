@@ -18,12 +18,23 @@ class Connection:
     """
 
     def __init__(self, database: str, *, autocommit: bool) -> None:
-        self.autocommit = autocommit
+        self._autocommit = autocommit
         self._name = database
         self._session: Any = None
         self._has_begun = False
         self._is_closed = False
         self._inserts = 0
+
+    @property
+    def autocommit(self) -> bool:
+        """Setting it to `True` commits the open transaction, as in `sqlite3`."""
+        return self._autocommit
+
+    @autocommit.setter
+    def autocommit(self, value: bool) -> None:
+        if value:
+            self.commit()
+        self._autocommit = value
 
     def cursor(self) -> "Cursor":
         self._check_open()
@@ -172,6 +183,9 @@ class Cursor:
     def _run(self, statement: Statement) -> tuple[int, list[Row] | None]:
         """Returns the row count, and the rows of a query. The contract's functions report only one of the two."""
         rows = None
+        is_insert = statement.verb in ("insert", "replace")
+        # Even one that fails can change the database's last id.
+        self.connection._inserts += is_insert
         if statement.is_change and not statement.has_returning:
             count = self.connection._run("execute", statement.text, statement.values)
         else:
@@ -180,8 +194,8 @@ class Cursor:
             columns = zip(answer.columns, answer.types, strict=True)
             self.description = tuple((*column, None, None, None, None, None) for column in columns) or None
             count = len(rows) if answer.columns or statement.is_change or statement.verb == "select" else -1
-        if statement.verb in ("insert", "replace") and count > 0:
-            self.connection._inserts += 1
+        # In `executemany`, a later set of parameters may insert nothing.
+        if is_insert and (count > 0 or self._insert is not None):
             self._insert = self.connection._inserts
         return count, rows
 

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from ._errors import ProgrammingError
@@ -17,6 +18,9 @@ _OPAQUE = (
 _TOKEN = re.compile(rf"{_OPAQUE}|(?P<mark>\?)|:(?P<name>[^\W\d]\w*)", re.DOTALL)
 _NOT_CODE = re.compile(_OPAQUE, re.DOTALL)
 
+_CHANGES = "insert", "update", "delete", "replace", "merge"
+_VERBS = "select", "values", *_CHANGES
+
 
 class Statement(NamedTuple):
     text: str
@@ -26,21 +30,38 @@ class Statement(NamedTuple):
 
     @property
     def is_change(self) -> bool:
-        return self.verb in ("insert", "update", "delete", "replace", "merge")
+        return self.verb in _CHANGES
 
 
 def prepare(operation: str, parameters: Parameters) -> Statement:
     if isinstance(parameters, str | bytes):
         raise ProgrammingError("invalid", "the parameters must be a tuple, a list or a dict: write `(value,)`")
     code = _NOT_CODE.sub(" ", operation).lower()
-    words = re.findall(r"\w+", code)
+    words = _outer_words(code)
     if isinstance(parameters, Mapping):
         text, values = _by_name(operation, parameters)
     else:
         # PostgreSQL has operators with `?`, which a statement can use if it numbers its parameters.
         is_numbered = not parameters or re.search(r"[$?]\d", code)
         text, values = operation if is_numbered else _by_position(operation), list(parameters)
-    return Statement(text, [adapt(value) for value in values], words[0] if words else "", "returning" in words)
+    return Statement(text, [adapt(value) for value in values], _verb(words), "returning" in words)
+
+
+def _outer_words(code: str) -> list[str]:
+    """The words outside of parentheses, with `)` in place of each pair."""
+    words, depth = [], 0
+    for token in re.findall(r"\w+|[()]", code):
+        depth += (token == "(") - (token == ")")
+        if depth == 0:
+            words.append(token)
+    return words
+
+
+def _verb(words: list[str]) -> str:
+    """The first word, or the one that follows the tables of `WITH`."""
+    if words[:1] != ["with"]:
+        return words[0] if words else ""
+    return next((word for before, word in pairwise(words) if before == ")" and word in _VERBS), "with")
 
 
 def _by_position(operation: str) -> str:
