@@ -55,9 +55,13 @@ def tracebacks() -> None:
     assert 'engine_checks.py", line ' in text and 'int("no number")' in text, text
 
 
+def watching_has_ended() -> None:
+    assert all(isinstance(function, type(len)) for function in (os.urandom, random.random, GENERATOR.random))
+
+
 def seeds() -> None:
     assert GENERATOR.getstate() != AT_BUILD
     assert SEEDED.getstate() == RESTORED.getstate() == random.Random(7).getstate()
 
 
-ALL = lazy_imports, codecs, time_zones, files, tracebacks, seeds
+ALL = lazy_imports, codecs, time_zones, files, tracebacks, watching_has_ended, seeds

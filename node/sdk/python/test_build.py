@@ -1,11 +1,16 @@
 import os
+import random
+import sys
 import unittest
+from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import dedent
 from unittest import mock
 
-from _wattle_build import contents
+import _wattle_build
+from _wattle_build import contents, no_tls, seeds
+from _wattle_build.frozen import Watch
 from _wattle_build.sources import Sources
 
 
@@ -18,6 +23,67 @@ class Build(unittest.TestCase):
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(dedent(text).lstrip())
         return folder.name
+
+    def importable(self, files: dict[str, str]) -> str:
+        folder = self.folder(files)
+        self.enterContext(mock.patch.object(sys, "path", [folder, *sys.path]))
+        self.enterContext(mock.patch.dict(sys.modules))
+        return folder
+
+    def test_private_files_are_left_out_and_data_files_are_named(self) -> None:
+        files = dict.fromkeys(["__init__.py", "page.html", "prod.env", "tls.key", "instance/dev.sqlite"], "")
+        files |= dict.fromkeys(["venv/pyvenv.cfg", "venv/lib/a.py", "uploads/a.txt", "local.py"], "")
+        files |= {"account.json": '{"key": "-----BEGIN PRIVATE KEY-----"}', "public.pem": "-----BEGIN PUBLIC KEY-----"}
+        folder = self.folder({f"app/{name}": text for name, text in files.items()})
+        sources = Sources(folder, ["app"], ["app/uploads/", "app/local.py", ""])
+        self.assertCountEqual(map(os.path.basename, sources.files["app"]), ["__init__.py", "page.html", "public.pem"])
+        packed, left = sources.notes(sources.files["app"])
+        self.assertEqual(packed, "data files in the component: app/page.html, app/public.pem")
+        private = "account.json", "instance/dev.sqlite", "local.py", "prod.env", "tls.key", "uploads", "venv"
+        self.assertEqual(left.partition(": ")[2].split(", "), [f"app/{name}" for name in private])
+
+    def test_random_values_and_variables_that_the_import_reads_are_reported(self) -> None:
+        main = """
+            import os, random, secrets, uuid, library
+            def create_app():
+                return secrets.token_hex(), os.environ.get("DB", "default")
+            app = create_app()
+            copy = dict(os.environ)
+            is_debug = "DEBUG" in os.environ
+            number = random.Random().random()
+            number = random.randrange(9)
+            name = uuid.uuid4()
+            fixed, unused, setting = random.Random(7).random(), random.Random(), library.setting()
+            def handle(read=os.urandom):
+                return read(1), os.getenv("DB")
+        """
+        self.importable({"library.py": "import os\nKEY = os.urandom(1)\nsetting = lambda: os.getenv('LIBRARY')"})
+        watch = Watch(self.importable({"main.py": main}))
+        replaced = os, random.Random, type(os.environ)
+        before = [dict(vars(owner)) for owner in replaced]
+        self.enterContext(mock.patch.object(random, "seed", random.seed))
+        with seeds.renewed_in_each_instance() as is_renewed, watch.active(is_renewed):
+            module = import_module("main")
+        module.handle()
+        self.assertEqual([dict(vars(owner)) for owner in replaced], before)
+        expected = [f"main.py:{line}: a random value" for line in (3, 7, 8, 9)]
+        expected += [f"main.py:{line}: `os.environ`" for line in (3, 5, 6)]
+        self.assertCountEqual([warning.partition(" is read")[0] for warning in watch.warnings()], expected)
+
+    def test_only_an_interface_with_resources_has_a_module_of_the_project(self) -> None:
+        bindings = dict.fromkeys(["__init__.py", "counters.py"], "class Counter(Protocol):\n    pass")
+        folder = self.folder(bindings | {"handler.py": "from typing import Protocol\nclass Request:\n    pass"})
+        self.assertEqual(_wattle_build._resource_modules(folder), ["counters"])
+
+    def test_only_an_import_of_ssl_that_would_fail_the_build_gets_the_stand_in(self) -> None:
+        files = {"careful.py": "try:\n    import tokens\nexcept ImportError:\n    tokens = None"}
+        self.importable(files | {"tokens.py": "from ssl import SSLContext", "ssl.py": "raise ImportError"})
+        sys.modules.pop("ssl", None)
+        with no_tls.importable():
+            self.assertIsNone(_wattle_build._import("careful").tokens)
+            tokens = _wattle_build._import("tokens")
+        for function in tokens.SSLContext, sys.modules["ssl"].create_default_context:
+            self.assertRaisesRegex(NotImplementedError, "no TLS", function)
 
     def test_only_what_the_code_can_import_is_taken_from_the_project(self) -> None:
         taken = {
@@ -56,7 +122,7 @@ class Build(unittest.TestCase):
             from datetime import datetime as moment
             import subprocess
             LOCK, STARTED = threading.Lock(), moment.now()
-            def handle(port=os.environ["PORT"]):
+            def handle(port=moment.utcnow()):
                 import nowhere_installed
                 threading.Thread(target=print, args=[moment.today(), os.getenv("PORT")])
             try:
@@ -65,8 +131,15 @@ class Build(unittest.TestCase):
                 pass
             if typing.TYPE_CHECKING:
                 import multiprocessing
+            def create_app():
+                return date.today()
+            from datetime import date
+            app = create_app()
         """
+        # As in a build, where the source's own imports have run.
+        for name in "datetime", "subprocess", "threading":
+            import_module(name)
         warnings = sorted(Sources(self.folder({"main.py": source}), ["main"]).warnings())
-        expected = "3: .* processes", "4: `datetime.datetime.now` .* build", "5: `os.environ`", "6: .* not installed"
-        for warning, pattern in zip(warnings, [*expected, "7: .* threads"], strict=True):
+        expected = "3: .* processes", "4: `datetime.datetime.now` .* build", "5: .*utcnow", "6: .* not installed"
+        for warning, pattern in zip(warnings, ["15: .*date.today", *expected, "7: .* threads"], strict=True):
             self.assertRegex(warning, f"^main.py:{pattern}")

@@ -1,7 +1,9 @@
 //! Python: componentize-py, which puts the interpreter and the program into one component.
 
 mod loader;
+mod staging;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::process::{self, Tool};
@@ -11,6 +13,9 @@ const COMPONENTIZE: Tool = Tool {
     name: "componentize-py",
     install: "python3 -m venv .venv && .venv/bin/pip install componentize-py",
 };
+
+/// Where the loader keeps bytecode between builds, relative to the source.
+const BYTECODE: &str = "__pycache__/wattle";
 
 pub(super) fn compile(
     part: &Part,
@@ -30,7 +35,14 @@ pub(super) fn compile(
     }
     let at = part.folder.join(scratch);
     let file_error = |why| BuildError::File { path: at.clone(), why };
-    loader::write(&at, &module).map_err(file_error)?;
+    loader::write(&at, &module, &ignored_by_git(&part.folder)).map_err(file_error)?;
+    let bytecode = part.folder.join(BYTECODE);
+    fs::create_dir_all(&bytecode).map_err(|why| BuildError::File { path: bytecode, why })?;
+    let mut source = PathBuf::from(".");
+    if staging::is_needed(&part.folder) {
+        source = scratch.join("staged.source");
+        staging::stage(&part.folder, &part.folder.join(&source)).map_err(file_error)?;
+    }
     let made = scratch.join("component.wasm");
     let Interfaces { folder, world } = part.interfaces();
     let mut componentize = process::command(&part.folder, "componentize-py");
@@ -38,12 +50,21 @@ pub(super) fn compile(
     if let Some(world) = world {
         componentize.args(["--world", &world]);
     }
-    // The loader relies on the order of these two folders.
-    componentize.args(["componentize", loader::MAIN, "-p", ".", "-p"]).arg(scratch);
+    // The loader relies on the order of these folders.
+    componentize.args(["componentize", loader::MAIN]);
+    for folder in [&source, scratch, Path::new(BYTECODE)] {
+        componentize.arg("-p").arg(folder);
+    }
     componentize.arg("--output").arg(&made);
     process::run(componentize, COMPONENTIZE, on_line)?;
-    for warning in loader::warnings(&at).map_err(file_error)?.lines() {
-        on_line(BuildLine::Output(format!("warning: {warning}")));
+    for line in loader::report(&at).map_err(file_error)?.lines() {
+        on_line(BuildLine::Output(line.to_owned()));
     }
     Ok(made)
+}
+
+/// Empty outside of a repository, or without Git.
+fn ignored_by_git(folder: &Path) -> String {
+    let list = ["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"];
+    process::output_of(folder, "git", &list).unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 # Of all packages together, before compression. Their files count against the component's memory limit.
@@ -22,13 +22,13 @@ class Distribution:
     requires: list[str] = field(default_factory=list)
 
 
-def below(path: str) -> Iterator[str]:
+def below(path: str, is_wanted: Callable[[str], bool] = lambda _: True) -> Iterator[str]:
     """The file itself, or the files in the folder that can be of use at run time."""
-    if os.path.isdir(path):
+    if os.path.isdir(path) and is_wanted(path):
         for name in sorted(os.listdir(path)):
             if not name.startswith(".") and name not in ("__pycache__", "node_modules"):
-                yield from below(f"{path}/{name}")
-    elif os.path.isfile(path) and not path.endswith(_NATIVE + _FOR_TOOLS):
+                yield from below(f"{path}/{name}", is_wanted)
+    elif os.path.isfile(path) and not path.endswith(_NATIVE + _FOR_TOOLS) and is_wanted(path):
         yield path
 
 

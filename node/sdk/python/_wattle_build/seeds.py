@@ -5,15 +5,15 @@ would repeat its sequence in every instance.
 """
 
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 from weakref import WeakValueDictionary
 
 
 @contextmanager
-def renewed_in_each_instance() -> Iterator[None]:
-    """Finds the generators that the block leaves with a seed from the system."""
+def renewed_in_each_instance() -> Iterator[Callable[[random.Random], bool]]:
+    """Finds the generators that the block leaves with a seed from the system, and yields a test for them."""
     generators: WeakValueDictionary[int, random.Random] = WeakValueDictionary()
     seed_one, set_state, seed_shared = random.Random.seed, random.Random.setstate, random.seed
 
@@ -34,7 +34,7 @@ def renewed_in_each_instance() -> Iterator[None]:
             seed_one(generator)
 
     random.Random.seed, random.Random.setstate = note_seed, note_state  # type: ignore[method-assign]
-    yield
+    yield lambda generator: id(generator) in generators
     random.Random.seed, random.Random.setstate = seed_one, set_state  # type: ignore[method-assign]
     # componentize-py looks this function up next, and calls it when an instance starts.
     random.seed = start  # type: ignore[assignment]

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 
 from . import contents, lacks
+from .private import is_private
 from .uses import Use, uses
 
 # The SDK's fakes and the project's tests import what a component does not need.
@@ -16,13 +17,18 @@ _NOT_FOLLOWED = re.compile(r"^wattle_sdk/|/tests?/|/test_[^/]*$|_test\.py$|/conf
 # Importing them has side effects.
 _JOKES = "antigravity", "this", "__hello__", "__phello__"
 
+_MAX_LISTED = 20
+
 
 class Sources:
     """The top-level modules and packages of a folder that the modules `roots` reach."""
 
-    def __init__(self, folder: str, roots: Iterable[str]) -> None:
+    def __init__(self, folder: str, roots: Iterable[str], ignored: Iterable[str] = ()) -> None:
+        """`ignored` has the relative paths that Git ignores."""
         self.files: dict[str, list[str]] = {}  # by top-level name
         self._folder = folder
+        self._ignored = {f"{folder}/{path.rstrip('/')}" for path in ignored}
+        self._private: list[str] = []
         self._uses: list[Use] = []
         self._names = {*roots, *(name.partition(".")[0] for name in sys.modules)}
         waiting = sorted(self._names)
@@ -50,14 +56,34 @@ class Sources:
                 found.setdefault((use.file, reason), use.line)
         return [f"{file}:{line}: {reason}" for (file, reason), line in found.items()]
 
+    def notes(self, packed: Iterable[str]) -> list[str]:
+        """Names the project's data files among `packed`, and the private files that were left out."""
+        own = {file for name, files in self.files.items() if name != "wattle_sdk" for file in files}
+        lists = {
+            "data files in the component": [file for file in packed if file in own and not file.endswith(".py")],
+            "left out as private or ignored by Git": self._private,
+        }
+        return [f"{title}: {self._listed(paths)}" for title, paths in lists.items() if paths]
+
+    def _listed(self, paths: list[str]) -> str:
+        names = ", ".join(os.path.relpath(path, self._folder) for path in sorted(paths)[:_MAX_LISTED])
+        return names if len(paths) <= _MAX_LISTED else f"{names} and {len(paths) - _MAX_LISTED} more"
+
     def _read(self, name: str) -> Iterator[Use]:
         path = f"{self._folder}/{name}"
         if not name.isidentifier() or name in sys.stdlib_module_names:
             return
-        files = [*contents.below(path), *contents.below(f"{path}.py")]
         # Any folder can be imported, so only `__init__.py` shows that its other files are meant for the component.
-        if f"{path}/__init__.py" not in files:
-            files = [file for file in files if file.endswith(".py")]
+        has_data = os.path.isfile(f"{path}/__init__.py")
+
+        def is_wanted(found: str) -> bool:
+            if not (has_data or found.endswith(".py") or os.path.isdir(found)):
+                return False
+            if is_left_out := is_private(found, self._ignored):
+                self._private.append(found)
+            return not is_left_out
+
+        files = [*contents.below(path, is_wanted), *contents.below(f"{path}.py", is_wanted)]
         if files:
             self.files[name] = files
         for file in files:

@@ -10,7 +10,7 @@ class Use(NamedTuple):
     line: int
     name: str  # in full, such as `datetime.datetime.now`
     is_import: bool
-    is_evaluated_at_build: bool  # called or indexed outside of any function
+    is_evaluated_at_build: bool  # called by top-level code, or by a function of the same file that it calls
     is_guarded: bool  # imported by code that handles the failure
 
     @property
@@ -20,18 +20,30 @@ class Use(NamedTuple):
 
 def uses(file: str, tree: ast.Module) -> Iterator[Use]:
     aliases: dict[str, str] = {}
-    nodes = list(_walk(tree))
+    nodes = _nodes(tree)
     for node, _, is_guarded in nodes:
         for name in _imported(node, aliases):
             yield Use(file, getattr(node, "lineno", 0), name, True, False, is_guarded)
     for node, is_deferred, _ in nodes:
-        used = node.func if isinstance(node, ast.Call) else node.value if isinstance(node, ast.Subscript) else node
+        used = node.func if isinstance(node, ast.Call) else node
         if isinstance(used, ast.expr) and (full := _resolve(used, aliases)):
             yield Use(file, used.lineno, full, False, used is not node and not is_deferred, False)
 
 
-def _walk(tree: ast.AST) -> Iterator[tuple[ast.AST, bool, bool]]:
-    """The nodes that can run in a component, with whether each is in a function, and whether it is guarded."""
+def _nodes(tree: ast.Module) -> list[tuple[ast.AST, bool, bool]]:
+    """The nodes that can run in a component, with whether each runs only after the build, and whether it is guarded."""
+    functions = {node.name: node for node in tree.body if isinstance(node, ast.FunctionDef)}
+    called: set[ast.AST] = set()
+    while True:
+        nodes = list(_walk(tree, called))
+        calls = (node.func for node, is_deferred, _ in nodes if isinstance(node, ast.Call) and not is_deferred)
+        found = {functions[call.id] for call in calls if isinstance(call, ast.Name) and call.id in functions}
+        if found <= called:
+            return nodes
+        called |= found
+
+
+def _walk(tree: ast.AST, called: set[ast.AST]) -> Iterator[tuple[ast.AST, bool, bool]]:
     waiting = [(tree, False, False)]
     while waiting:
         node, is_deferred, is_guarded = waiting.pop()
@@ -41,7 +53,7 @@ def _walk(tree: ast.AST) -> Iterator[tuple[ast.AST, bool, bool]]:
         children = node.orelse if isinstance(node, ast.If) and _is_never_true(node.test) else ast.iter_child_nodes(node)
         for child in reversed(list(children)):
             # Default arguments are evaluated at once.
-            is_body = is_function and not isinstance(child, ast.arguments)
+            is_body = is_function and node not in called and not isinstance(child, ast.arguments)
             waiting.append((child, is_deferred or is_body, is_guarded or guards))
 
 
