@@ -111,7 +111,10 @@ fn no_message_advises_a_subcommand_that_does_not_exist() {
             for (name, text) in &sources {
                 let verbs =
                     words_after(text, &start).filter(|word| word.starts_with(char::is_alphabetic));
-                let unknown = verbs.filter(|verb| noun.find_subcommand(verb).is_none());
+                // `wattle add` takes a capability in the same place.
+                let is_argument = |verb| noun.clone().try_get_matches_from(["", verb]).is_ok();
+                let unknown = verbs
+                    .filter(|verb| noun.find_subcommand(verb).is_none() && !is_argument(*verb));
                 found.extend(unknown.map(|verb| format!("{name}: {start}{verb}")));
             }
         }
