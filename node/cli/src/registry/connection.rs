@@ -3,10 +3,11 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::header::{AUTHORIZATION, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderValue, Method, StatusCode};
 use http_auth::{ChallengeParser, ChallengeRef};
 use oci_client::Reference;
+use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Response, Url};
 use serde::Deserialize;
 
@@ -16,6 +17,9 @@ use super::transfer::IDLE_TIMEOUT;
 
 /// Maximum size of an OCI manifest, a token or an error, in bytes.
 pub(super) const MAX_DOCUMENT: usize = 4 << 20;
+
+/// Maximum number of redirects of one request.
+const MAX_REDIRECTS: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -48,7 +52,7 @@ impl Connection {
     /// Connects, and logs in if the registry asks everybody to.
     pub(super) async fn open(reference: &Reference, operation: Operation) -> Result<Self> {
         let (host, server) = (reference.registry().to_owned(), reference.resolve_registry());
-        let mut client = access::client(&host)?;
+        let mut client = access::client(&host)?.redirect(Policy::none());
         let mut actions = "pull,push";
         if operation == Operation::Pull {
             // This timeout would also run while a request's body is being sent.
@@ -68,7 +72,7 @@ impl Connection {
             authorization: None,
         };
         // Some registries challenge only here, and hide a private repository from others.
-        let response = connection.client.get(root).send().await.map_err(failed)?;
+        let response = connection.follow(Method::GET, root, |request| request, None).await?;
         connection.answer(&response).await?;
         Ok(connection)
     }
@@ -86,10 +90,8 @@ impl Connection {
         build: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response> {
         let attempt = async |own: &Self| {
-            let request = build(own.client.request(method.clone(), url.clone()));
-            // An upload may continue on another server, which must not see the login.
-            let authorization = own.authorization.as_ref().filter(|_| own.is_registry(&url));
-            authorized(request, authorization).send().await.map_err(failed)
+            let authorization = own.authorization.as_ref().map(|it| (&own.repository, it));
+            own.follow(method.clone(), url.clone(), &build, authorization).await
         };
         let mut response = attempt(self).await?;
         if response.status() == StatusCode::UNAUTHORIZED && self.answer(&response).await? {
@@ -100,6 +102,37 @@ impl Connection {
             StatusCode::NOT_FOUND => bail!(RegistryError::NotFound),
             _ => bail!(self.refusal("the registry", response).await),
         }
+    }
+
+    /// Sends a request, and follows its redirects. Only the origin of the URL in `authorization` gets that header: an upload
+    /// or a download may continue on another server, and the library would send it there from its second redirect on.
+    async fn follow(
+        &self,
+        method: Method,
+        mut url: Url,
+        build: impl Fn(RequestBuilder) -> RequestBuilder,
+        authorization: Option<(&Url, &HeaderValue)>,
+    ) -> Result<Response> {
+        for _ in 0..=MAX_REDIRECTS {
+            let mut request = build(self.client.request(method.clone(), url.clone()));
+            if let Some((_, header)) = authorization.filter(|(of, _)| of.origin() == url.origin()) {
+                request = request.header(AUTHORIZATION, header);
+            }
+            let response = request.send().await.map_err(failed)?;
+
+            let is_repeated = match response.status() {
+                StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
+                status => status.is_redirection() && method.is_safe(),
+            };
+            let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());
+            match location.filter(|_| is_repeated).and_then(|next| url.join(next).ok()) {
+                Some(next) => url = next,
+                None => return Ok(response),
+            }
+        }
+        bail!(
+            "the registry has redirected a request more than {MAX_REDIRECTS} times; check the address"
+        )
     }
 
     /// Answers the challenge in `response`. Returns false if there is none that can be answered.
@@ -135,8 +168,16 @@ impl Connection {
         let service =
             format!("the registry's token service at {}", url.origin().ascii_serialization());
 
-        let request = authorized(self.client.get(url), self.login.as_ref());
-        let response = request.send().await.map_err(failed);
+        let is_downgrade = url.scheme() != "https"
+            && self.repository.scheme() == "https"
+            && access::scheme(url.authority()) == "https";
+        ensure!(
+            !is_downgrade,
+            "{service} does not use HTTPS, so it would expose the login: correct the registry's configuration"
+        );
+
+        let login = self.login.as_ref().map(|login| (&url, login));
+        let response = self.follow(Method::GET, url.clone(), |request| request, login).await;
         let response = response.with_context(|| format!("can't reach {service}"))?;
         if !response.status().is_success() {
             bail!(self.refusal(&service, response).await);
@@ -185,11 +226,4 @@ fn header(scheme: &str, secret: &str) -> Result<HeaderValue> {
     let mut header = HeaderValue::try_from(format!("{scheme} {secret}"))?;
     header.set_sensitive(true);
     Ok(header)
-}
-
-fn authorized(request: RequestBuilder, authorization: Option<&HeaderValue>) -> RequestBuilder {
-    match authorization {
-        Some(authorization) => request.header(AUTHORIZATION, authorization),
-        None => request,
-    }
 }

@@ -64,9 +64,12 @@ impl Registry {
                 return ("200 OK".into(), br#"{"access_token": "granted"}"#.into());
             }
             (_, ["token", _]) => "401 Unauthorized".into(),
+            (_, ["detour"]) => "307 Temporary Redirect\r\nlocation: /storage".into(),
             (_, ["storage"]) if sent.is_some() => "400 The login has leaked".into(),
             (_, ["storage"]) => "201 Created".into(),
-            (_, ["v2", "basic" | "elsewhere", ..]) if !has_login => challenge("Basic realm=\"a\""),
+            (_, ["v2", "basic" | "elsewhere" | "redirected", ..]) if !has_login => {
+                challenge("Basic realm=\"a\"")
+            }
             (_, ["v2", name @ ("bearer" | "outage" | "garbled"), ..])
                 if sent != Some("Bearer granted") || !std::mem::take(&mut self.has_token) =>
             {
@@ -74,6 +77,12 @@ impl Registry {
             }
             ("POST", ["v2", "elsewhere", ..]) => {
                 format!("202 Accepted\r\nlocation: http://{}/storage", self.storage.unwrap())
+            }
+            ("PUT", ["v2", "redirected", ..]) => {
+                format!(
+                    "307 Temporary Redirect\r\nlocation: http://{}/detour",
+                    self.storage.unwrap()
+                )
             }
             ("POST", _) => "202 Accepted\r\nlocation: 17".into(),
             ("PUT", [_, repository, .., name]) => {
@@ -124,7 +133,9 @@ async fn a_challenge_on_any_request_is_answered() {
 #[tokio::test]
 async fn an_upload_to_another_server_does_not_get_the_login() {
     let host = Registry::start(Some(Registry::start(None)));
-    with_login(LOGIN, host, "push echo.wasm oci://HOST/elsewhere:1").await.0.ok();
+    for repository in ["elsewhere", "redirected"] {
+        with_login(LOGIN, host, &format!("push echo.wasm oci://HOST/{repository}:1")).await.0.ok();
+    }
 }
 
 #[tokio::test]
