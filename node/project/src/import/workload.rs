@@ -30,10 +30,6 @@ const WITHOUT_PROVIDER: &[&str] = &[
     "wasmcloud:secrets",
 ];
 
-/// The explanation for a workload's `service`.
-const NO_SERVICE: &str = "the workload's service is left out, and connections to it will fail: components can't \
-                          listen on sockets. Export its function, and call it over a link";
-
 /// The values of each named configuration, such as a ConfigMap.
 type ConfigSources = BTreeMap<String, Map>;
 
@@ -122,6 +118,17 @@ impl ConfigLayer {
         }
         values
     }
+}
+
+/// Makes a component the service of its workload.
+fn declare_service(draft: &mut Draft, name: &LocalName) -> Result<(), ImportError> {
+    draft.component(name)?.service = true;
+    draft.note(
+        name,
+        "it runs as a service, which can't listen on a socket: if other components connect to it, export its \
+         function and call that over a link. To let it connect to hosts, list them in a `wasi:sockets` provider",
+    );
+    Ok(())
 }
 
 /// Allows a component to send requests to its `allowedHosts`.

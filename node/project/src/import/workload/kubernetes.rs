@@ -8,7 +8,7 @@ use serde_json::Value;
 use wattle_contracts::id::{LinkName, LocalName};
 use wattle_contracts::record::Grant;
 
-use super::{ConfigSources, HostInterface, NO_SERVICE, Resources, allow_hosts, provider};
+use super::{ConfigSources, HostInterface, Resources, allow_hosts, declare_service, provider};
 use crate::import::draft::{image_location, named};
 use crate::import::wadm::subscribe;
 use crate::import::yaml::{Map, shaped};
@@ -20,7 +20,7 @@ struct Workload {
     host_selector: BTreeMap<String, String>,
     components: Vec<Component>,
     host_interfaces: Vec<HostInterface>,
-    service: Option<Value>,
+    service: Option<Component>,
     #[serde(flatten)]
     rest: Map,
 }
@@ -28,7 +28,8 @@ struct Workload {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Component {
-    name: String,
+    /// A service has none.
+    name: Option<String>,
     image: String,
     #[serde(default)]
     local_resources: Resources,
@@ -57,7 +58,7 @@ pub(in crate::import) fn import(documents: &[Value], folder: &Path) -> Result<Dr
         }
     }
     for (workload, names) in &workloads {
-        for (at, (component, name)) in workload.components.iter().zip(names).enumerate() {
+        for (at, (component, name)) in workload.members().zip(names).enumerate() {
             let resources = &component.local_resources;
             for interface in &workload.host_interfaces {
                 bind(&mut draft, name, at == 0, resources, interface, &sources)?;
@@ -70,7 +71,12 @@ pub(in crate::import) fn import(documents: &[Value], folder: &Path) -> Result<Dr
 }
 
 impl Workload {
-    /// Adds the components of the workload in `document`, and returns their names.
+    /// Its components, and then its service.
+    fn members(&self) -> impl Iterator<Item = &Component> {
+        self.components.iter().chain(&self.service)
+    }
+
+    /// Adds the members of the workload in `document`, and returns their names.
     fn add(
         &self,
         draft: &mut Draft,
@@ -83,9 +89,10 @@ impl Workload {
         // Every host of a standard installation has this label.
         labels.retain(|key, value| key != "hostgroup" || value != "default");
         let mut names = Vec::new();
-        for component in &self.components {
+        let unnamed = format!("{}-service", text(document, "/metadata/name"));
+        for component in self.members() {
             let image = image_location(image(&component.image, document, all)?);
-            let name = draft.add_component(&component.name, image)?;
+            let name = draft.add_component(component.name.as_ref().unwrap_or(&unnamed), image)?;
             let declared = draft.component(&name)?;
             (declared.replicas, declared.on) = (replicas.max(1), labels.clone().into());
             match replicas {
@@ -99,12 +106,12 @@ impl Workload {
             draft.note_keys(format!("component `{name}`"), &component.rest, &["imagePullPolicy"]);
             names.push(name);
         }
-        if let [first, _, ..] = names.as_slice() {
+        if let Some([first, _, ..]) = names.get(..self.components.len()) {
             draft.note(first, "it gets the workload's routes and subscriptions, because it is listed first. If one \
                  component calls another, add the callee to its `uses`");
         }
-        if self.service.is_some() {
-            draft.notes.push(NO_SERVICE.into());
+        if let Some(name) = names.get(self.components.len()) {
+            declare_service(draft, name)?;
         }
         Ok(names)
     }

@@ -16,7 +16,7 @@ spec:
   template:
     spec:
       hostSelector: { hostgroup: default, zone: east }
-      service: { image: registry.example/pool:1 }
+      service: { image: registry.example/pool:1, maxRestarts: 3 }
       components:
         - name: web
           image: artifact://code
@@ -49,6 +49,8 @@ spec: { image: 'registry.example/web:1' }
     imported.assert_has(&[
         "wasm = 'oci://registry.example/web:1'",
         "wasm = 'oci://docker.io/example/worker:2'",
+        "[component.shop-service]\nwasm = 'oci://registry.example/pool:1'",
+        "service = true",
         "replicas = 2",
         "on = { 'zone' = 'east' }",
         "config = { 'COUNTRY' = 'NO', 'env.COUNTRY' = 'NO', 'till' = '007' }",
@@ -56,11 +58,17 @@ spec: { image: 'registry.example/web:1' }
         "hosts = ['api.example.com']",
         "component = 'store'\nsubjects = ['orders.*']",
     ]);
-    assert_eq!(imported.links(), ["web>store-2", "web>internet", "store>messages"]);
+    assert_eq!(
+        imported.links(),
+        ["web>store-2", "web>internet", "shop-service>store-2", "store>messages"]
+    );
     imported.assert_notes(&[
         "Service `entry`",
         "2 replicas",
-        "service is left out",
+        "`shop-service`: it runs as a service",
+        "`maxRestarts`",
+        "`shop-service`: each of its 2 replicas",
+        "`shop-service`: `wasi:webgpu`",
         "secret `keys`",
         "`volumeMounts`",
         "new store",
@@ -102,6 +110,19 @@ dev:
     assert!(imported.manifest.to_string().contains("export MODE='fast'; make"));
     assert_eq!(imported.links(), ["web-api>internet", "tax>store"]);
     imported.assert_notes(&["any host", "wattle secret put shop/store password"]);
+}
+
+#[test]
+fn the_service_of_a_project_is_its_own_component_or_another_file() {
+    for (dev, service, routes) in
+        [("service: true", "web", 0), ("service_file: poll.wasm", "shop-service", 1)]
+    {
+        let text = format!("build: {{ component_path: web.wasm }}\ndev: {{ {dev} }}\n");
+        let manifest = AppFolder::new().import(CONFIG, &text).manifest;
+        let services = manifest.components.iter().filter(|(_, component)| component.service);
+        assert_eq!(Vec::from_iter(services.map(|(name, _)| name.as_str())), [service]);
+        assert_eq!(manifest.http.len(), routes);
+    }
 }
 
 #[test]

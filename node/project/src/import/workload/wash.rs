@@ -9,7 +9,7 @@ use wattle_contracts::id::LocalName;
 use wattle_contracts::record::Grant;
 
 use super::interfaces::{HTTP_CLIENTS, HTTP_HANDLERS, InterfaceNames, MESSAGE_HANDLER};
-use super::{ConfigSources, HostInterface, NO_SERVICE, Resources, allow_hosts, provider};
+use super::{ConfigSources, HostInterface, Resources, allow_hosts, declare_service, provider};
 use crate::import::draft::image_location;
 use crate::import::wadm::subscribe;
 use crate::import::yaml::{Map, shaped, texts};
@@ -43,8 +43,8 @@ struct Dev {
     components: Vec<Sidecar>,
     host_interfaces: Vec<HostInterface>,
     service: bool,
-    #[serde(alias = "service_image")]
-    service_file: Option<String>,
+    service_file: Option<PathBuf>,
+    service_image: Option<String>,
     wasi_keyvalue_redis_url: Option<String>,
     postgres_url: Option<String>,
     #[serde(flatten)]
@@ -86,9 +86,6 @@ pub(in crate::import) fn import(config: &Value, folder: &Path) -> Result<Draft, 
         Draft::new(&project.file_name().unwrap_or_default().to_string_lossy(), project)?;
     draft.note_keys("the project", &config.rest, &["version", "new", "wit", "secrets"]);
     draft.note_keys("`dev`", &config.dev.rest, SILENT);
-    if config.dev.service || config.dev.service_file.is_some() {
-        draft.notes.push(NO_SERVICE.into());
-    }
     let mut sources = ConfigSources::new();
     for (name, source) in &config.configs {
         draft.note_keys(format!("the configuration `{name}`"), &source.rest, &[]);
@@ -119,6 +116,9 @@ impl Config {
             let main = draft.component(&name)?;
             (main.source, main.build) = (Some(".".into()), Some(exports + command));
         }
+        if self.dev.service {
+            declare_service(draft, &name)?;
+        }
         let interfaces = self.interfaces(draft, &name, None)?;
         let mut members = vec![Member { name, resources: &self.workload, interfaces }];
         for Sidecar { name, file, image, resources } in &self.dev.components {
@@ -128,6 +128,15 @@ impl Config {
             let name = draft.add_component(name, wasm)?;
             let interfaces = self.interfaces(draft, &name, Some(resources))?;
             members.push(Member { name, resources, interfaces });
+        }
+        let image = self.dev.service_image.as_deref().map(image_location);
+        if let Some(wasm) = self.dev.service_file.clone().or(image) {
+            let name = draft.add_component(&format!("{}-service", draft.manifest.app), wasm)?;
+            declare_service(draft, &name)?;
+            // The handlers in wit/ are those of the main component.
+            let mut interfaces = self.interfaces(draft, &name, Some(&self.workload))?;
+            interfaces.exports.clear();
+            members.push(Member { name, resources: &self.workload, interfaces });
         }
         Ok(members)
     }
