@@ -218,7 +218,7 @@ async fn a_wrong_address_is_not_taken_and_a_corrected_one_gets_its_certificate()
     set("10.77.0.101").await.ok();
     shop.serves("10.77.0.101", "10.77.0.101").await;
 
-    shop.office.verb(["app", "rm", "shop", "--yes"]).await.ok();
+    shop.office.verb(["app", "rm", "shop"]).await.ok();
     for place in &shop.places {
         eventually("the address is given up", PATIENCE, async || {
             let mut ip = place.command(Path::new("ip"));

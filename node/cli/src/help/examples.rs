@@ -29,6 +29,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("site add", &["wattle site add München --machines 2 --labels role=till"]),
     ("site rename", &["wattle site rename north Harbour"]),
     ("site move", &["wattle site move north-2 south"]),
+    ("site gateways", &["wattle site gateways --site north"]),
     ("site confirm", &["wattle site confirm north"]),
     (
         "site rebuild",
@@ -62,6 +63,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("mesh upgrade status", &["wattle mesh upgrade status"]),
     ("mesh upgrade cancel", &["wattle mesh upgrade cancel"]),
+    ("node keep-address", &["wattle node keep-address --data FOLDER"]),
     ("node rotate-key", &["wattle node rotate-key --data FOLDER"]),
     (
         "bundle pack",
@@ -117,6 +119,9 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("doctor", &["wattle doctor", "wattle doctor --report report.txt"]),
+    ("mesh https", &["wattle mesh https", "wattle mesh https --domain shops.example"]),
+    ("mesh https show", &["wattle mesh https show"]),
+    ("mesh https root", &["wattle mesh https root > root.crt"]),
     ("mesh harden", &["wattle mesh harden", "wattle mesh harden --central hq --stop-after 5"]),
     (
         "mesh survive",
