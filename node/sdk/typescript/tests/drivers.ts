@@ -52,6 +52,12 @@ export const drivers = {
       (await orm.select().from(plants).orderBy(plants.id)).map(({ name }) => name),
       ["north", "south"],
     );
+
+    await orm.transaction(async (tx) => {
+      await add(tx, "east");
+      equal([await tx.$count(plants), (await orm.select().from(plants)).length], [3, 2]);
+    });
+    equal((await orm.select().from(plants)).length, 3);
   },
 
   async kysely() {

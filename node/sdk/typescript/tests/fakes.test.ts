@@ -40,6 +40,20 @@ for (const tool of readdirSync("../tests/folders")) {
   });
 }
 
+test("beside a transaction, a read sees what is committed, and a write is busy", () => {
+  const [writer, other] = [sql.open(), sql.open()];
+  const total = (from: typeof other) => from.queryArrays("SELECT sum(length(data)) FROM files").rows;
+  writer.execute("CREATE TABLE files AS SELECT zeroblob(1) AS data");
+  writer.execute("BEGIN");
+  // This is more than SQLite's cache holds.
+  writer.execute("UPDATE files SET data = zeroblob(5000000)");
+  assert.deepEqual([total(writer), total(other)], [[[5_000_000]], [[1]]]);
+  for (const statement of ["DELETE FROM files", "CREATE TABLE t (a)", "BEGIN"])
+    assert.throws(() => other.execute(statement), { kind: "busy" });
+  writer.execute("COMMIT");
+  assert.deepEqual(total(other), [[5_000_000]]);
+});
+
 test("an outbox publishes only what commits", () => {
   assert.throws(() => sql.open().transaction((tx) => [publishDurable("abandoned", ""), tx.execute("nonsense")]));
   sql.open().transaction(() => publishDurable("committed", ""));

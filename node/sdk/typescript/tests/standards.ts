@@ -39,6 +39,12 @@ export const standards = {
       ["Zoe", "émile", "Adam", "eve"].sort((a, b) => a.localeCompare(b)),
       ["Adam", "émile", "eve", "Zoe"],
     );
+    const rows = ["“a”", "😀", "20\u00a0m", "20 µm", "m²", "m3", "Yildiz", "Yıldız", "Йод", "李", "王"];
+    equal(
+      [...rows].reverse().sort((a, b) => a.localeCompare(b, "default")),
+      rows,
+    );
+    equal(["ΟΔΟΣ ΣΑΣ.".toLowerCase(), "Σ ΆΣ".toLocaleLowerCase()], ["οδος σας.", "σ άς"]);
     equal(["a10", "a9"].sort(new Intl.Collator("en-US", { numeric: true }).compare), ["a9", "a10"]);
     equal(["e\u0301".normalize(), "\ufb01".normalize("NFKD")], ["\u00e9", "fi"]);
     equal(

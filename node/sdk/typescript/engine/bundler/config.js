@@ -61,7 +61,10 @@ function plugin(/** @type {string} */ project, /** @type {string | URL} */ world
         for (const warning of warnings(uses, chunk.imports, builtins)) console.error(`warning: ${warning}`);
 
         const prelude = await bundlePrelude(project, uses);
-        if (prelude.imports.includes(HASHING)) writeFileSync(world, readFileSync(world, "utf8").replace(/}\s*$/, `import ${HASHING}; }`));
+        if (prelude.imports.includes(HASHING)) {
+          writeFileSync(world, readFileSync(world, "utf8").replace(/}\s*$/, `import ${HASHING}; }`));
+          console.error(`note: the bundle names PBKDF2, so the component imports ${HASHING}, and needs nodes of Wattle 0.4 or later`);
+        }
         const offset = prelude.code.split(/\r\n?|[\n\u2028\u2029]/).length + 1;
         const traces = `__wattle.traceErrors(${JSON.stringify(table)}, ${offset});`;
         const exports = uses.exports.map((local) => `__wattle.watchExport(${local});`);

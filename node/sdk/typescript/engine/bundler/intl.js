@@ -11,6 +11,9 @@ import { locate, readJson } from "./packages.js";
 
 const DEFAULT_LOCALES = ["en-US", "en"];
 
+/** A locale takes up to 300 kB of the bundle, and a longer list of tags is more likely data, such as a menu of languages. */
+const MOST_GUESSES = 3;
+
 /** The constructors from FormatJS, each with the other names that need it. One comes after those that it builds on. */
 const SERVICES = {
   PluralRules: ["NumberFormat", "RelativeTimeFormat", "toLocaleString"],
@@ -26,21 +29,22 @@ const SERVICES = {
  */
 export function* intl(project, uses) {
   const reads = (/** @type {string[]} */ ...names) => names.some((name) => uses.members.has(name));
-  const tags = [...DEFAULT_LOCALES, ...configuredLocales(project), ...uses.locales].filter(isKnown);
-  const locales = [...new Set(tags.map((tag) => new Intl.Locale(tag).baseName))];
-
   const services = Object.entries(SERVICES)
     .filter(([name, others]) => reads(name, ...others))
     .map(([name]) => name);
-  if (uses.reliesOn("Intl.Locale") || uses.reliesOn("Intl.getCanonicalLocales")) {
+  // A library that tests for these, as Luxon does, would silently give other results without them.
+  if (uses.mentions("Intl.Locale") || uses.mentions("Intl.getCanonicalLocales")) {
     yield ["@formatjs/intl-getcanonicallocales/polyfill-force.js"];
     yield ["@formatjs/intl-locale/polyfill-force.js"];
   } else if (services.length > 0) {
     yield ["./canonical.js"];
   }
+  const hasDates = reads("DateTimeFormat", "toLocaleString", "toLocaleDateString", "toLocaleTimeString");
+  if (services.length === 0 && !hasDates) return;
+  const locales = chooseLocales(project, uses);
   if (services.length > 0) yield* formatJs(project, services, locales);
 
-  if (!reads("DateTimeFormat", "toLocaleString", "toLocaleDateString", "toLocaleTimeString")) return;
+  if (!hasDates) return;
   const data =
     uses.mentions("timeZone") && join(locate(project, "moment-timezone"), "node_modules/moment-timezone/data/packed/latest.json");
   const packed = data ? trim(readJson(data)) : ONLY_UTC;
@@ -65,6 +69,21 @@ function* formatJs(/** @type {string} */ project, /** @type {string[]} */ servic
     for (const file of files) yield [`${name}/locale-data/${file}.js`];
   }
   yield ["./formatjs.js", [supported]];
+}
+
+/** The locales whose data is included. It tells the author which they are. */
+function chooseLocales(/** @type {string} */ project, /** @type {Uses} */ uses) {
+  const namesOf = (/** @type {string[]} */ tags) => [...new Set(tags.filter(isKnown).map((tag) => new Intl.Locale(tag).baseName))];
+  const locales = namesOf([...DEFAULT_LOCALES, ...configuredLocales(project), ...uses.locales]);
+  const guesses = namesOf([...uses.tags]).filter((tag) => !locales.includes(tag));
+  if (guesses.length <= MOST_GUESSES) {
+    locales.push(...guesses);
+  } else {
+    const remedy = 'If it formats with one, add that to "wattle": { "locales": [...] } in package.json';
+    console.error(`warning: the code names ${guesses.length} locales that are not included: ${guesses.sort().join(", ")}. ${remedy}`);
+  }
+  console.error(`note: the component includes the locales ${locales.join(", ")}`);
+  return locales;
 }
 
 /** @returns {string[]} */

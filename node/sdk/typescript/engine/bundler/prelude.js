@@ -4,9 +4,10 @@ import { realpathSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { collation } from "./collation.js";
 import { intl } from "./intl.js";
 import { locate } from "./packages.js";
-import { normalization, properties } from "./unicode.js";
+import { casing, normalization, properties } from "./unicode.js";
 
 /** @import { Uses } from "./survey.js" */
 /** @typedef {[module: string, arguments?: unknown[]]} Part A module, and the arguments of its `install` if it has one. All imports run first. */
@@ -84,10 +85,12 @@ function* parts(/** @type {string} */ project, /** @type {Uses} */ uses) {
   const reads = (/** @type {string[]} */ ...names) => names.some((name) => uses.members.has(name));
   const strings = [...uses.strings];
 
+  // `toLocaleLowerCase` builds on it.
+  if (uses.mentions("LowerCase")) yield ["./sigma.js", casing()];
   yield ["./locale-methods.js", []];
   yield* intl(project, uses);
   if (reads("normalize", "localeCompare", "Collator")) yield ["./normalize.js", [normalization()]];
-  if (reads("localeCompare", "Collator")) yield ["./collator.js", []];
+  if (reads("localeCompare", "Collator")) yield ["./collator.js", [collation()]];
 
   const classes = properties(strings);
   if (Object.keys(classes).length > 0) yield ["./regexp.js", [classes]];

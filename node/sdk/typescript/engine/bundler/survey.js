@@ -8,7 +8,8 @@ import { isOwn } from "../positions.js";
  * @typedef {object} Uses
  * @property {Set<string>} members The names of the properties that it reads.
  * @property {Set<string>} strings Its strings, and the patterns of its regular expressions.
- * @property {Set<string>} locales The strings that are meant as locales.
+ * @property {Set<string>} locales The locales that it passes directly.
+ * @property {Set<string>} tags Other strings that may be meant as locales.
  * @property {string[]} variables The variables at its top level.
  * @property {string[]} exports The variables that it exports.
  * @property {(word: string) => boolean} mentions
@@ -25,8 +26,8 @@ const TAKES_LOCALES = /^(toLocale(Date|Time)?String|(DateTime|Number|List|Relati
  * @returns {Uses}
  */
 export function survey(program, code, sourceOf) {
-  /** @type {Pick<Uses, "members" | "strings" | "locales" | "exports">} */
-  const uses = { members: new Set(), strings: new Set(), locales: new Set(), exports: [] };
+  /** @type {Pick<Uses, "members" | "strings" | "locales" | "tags" | "exports">} */
+  const uses = { members: new Set(), strings: new Set(), locales: new Set(), tags: new Set(), exports: [] };
   /** @type {Map<string, number[]>} */
   const references = new Map();
   /** @type {Set<string>} The names that are declared somewhere, or tested with `typeof`. */
@@ -41,8 +42,8 @@ export function survey(program, code, sourceOf) {
   walk(/** @type {Node} */ (program), (node, parent, field) => {
     const text = node.type === "TemplateElement" ? node.value.raw : (node.regex?.pattern ?? node.value);
     if (typeof text === "string") uses.strings.add(text);
-    if (node.type === "Literal" && LANGUAGE_AND_REGION.test(text) && inOwnCode(node.start)) uses.locales.add(text);
-    if (node.type === "Property" && nameOf(node.key) === "locale") addLiterals(uses.locales, node.value);
+    if (node.type === "Literal" && LANGUAGE_AND_REGION.test(text) && inOwnCode(node.start)) uses.tags.add(text);
+    if (node.type === "Property" && nameOf(node.key) === "locale") addLiterals(uses.tags, node.value);
     if (node.callee && TAKES_LOCALES.test(nameOf(node.callee.property ?? node.callee))) addLiterals(uses.locales, node.arguments[0]);
     if (node.type === "ExportSpecifier") uses.exports.push(node.local.name);
 

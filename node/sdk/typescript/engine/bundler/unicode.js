@@ -43,6 +43,11 @@ export function properties(strings) {
   return Object.fromEntries([...escapes].filter(isValid).map((escape) => [escape, members(new RegExp(`\\${escape}`, "u"))]));
 }
 
+/** The classes that decide whether a sigma ends a word: letters with case, and the characters that are skipped. */
+export function casing() {
+  return [/(?!\p{Case_Ignorable})\p{Cased}/u, /\p{Case_Ignorable}/u].map(members);
+}
+
 function members(/** @type {RegExp} */ property) {
   const has = (/** @type {number} */ point) => point <= LAST_CODE_POINT && property.test(String.fromCodePoint(point));
   let ranges = "";

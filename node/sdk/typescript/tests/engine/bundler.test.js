@@ -7,7 +7,10 @@ import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { rolldown } from "rolldown";
+import { parseAst } from "rolldown/parseAst";
 import { configure } from "../../engine/bundler/config.js";
+import { intl } from "../../engine/bundler/intl.js";
+import { survey } from "../../engine/bundler/survey.js";
 import { frames } from "../../engine/runtime/errors.js";
 
 async function bundle(context, files, plugins = []) {
@@ -57,6 +60,39 @@ test("only code that survives tree shaking adds to the prelude and the world", a
     [deriving.world, deriving.code.includes("SubtleCrypto")],
     ["world w { include s; import wattle:passwords/hashing@0.1.0; }", true],
   );
+});
+
+test("the build says that it has added an import to the world", async (context) => {
+  const { warnings } = await bundle(context, { "src/main.ts": 'export const f = (key) => crypto.subtle.importKey("raw", key, "PBKDF2");' });
+  assert.match(warnings.join("\n"), /^note: .* imports wattle:passwords\/hashing@0.1.0, and needs nodes of Wattle 0.4 or later$/);
+});
+
+test("a few strings that look like locales are included, and many are only reported", async (context) => {
+  const naming = async (tags) => {
+    const main = `export const all = ${JSON.stringify(tags)};\nexport const day = () => new Date().toLocaleDateString("en");`;
+    return (await bundle(context, { "src/main.ts": main })).warnings.map((text) => text.split(". If")[0]);
+  };
+  assert.deepEqual(await naming(["en-GB"]), ["note: the component includes the locales en-US, en, en-GB"]);
+  assert.deepEqual(await naming(["de-DE", "fr-FR", { locale: "it" }, "pl-PL"]), [
+    "warning: the code names 4 locales that are not included: de-DE, fr-FR, it, pl-PL",
+    "note: the component includes the locales en-US, en",
+  ]);
+});
+
+test("a library that tests for Intl.Locale gets it", () => {
+  const code = 'export const hasWeeks = () => typeof Intl.Locale === "function" && "getWeekInfo" in Intl.Locale.prototype;';
+  const uses = survey(parseAst(code), code, () => ({ file: "node_modules/library/index.js", line: 1, column: 1 }));
+  assert.ok([...intl("", uses)].some(([module]) => module.startsWith("@formatjs/intl-locale/")));
+});
+
+test("a sigma at the end of a word has its own lower case", async (context) => {
+  const { code } = await bundle(context, { "src/main.ts": "export const lower = (text) => text.toLowerCase();" });
+  // Like the engine's, this converts each character by itself.
+  const engine = `{ const { toLowerCase } = ""; String.prototype.toLowerCase = function () { return [...this].map((c) => toLowerCase.call(c)).join(""); }; }`;
+  const prelude = code.slice(0, code.indexOf("__wattle.traceErrors"));
+  const text = "ΟΔΟΣ Σ ΣΑΣ. ΑΣΣ ΑΣ'Α Α\u0301Σ\u0301 1Σ 𐐀Σ ʰΣ";
+  for (const method of ["toLowerCase", "toLocaleLowerCase"])
+    assert.equal(runInNewContext(`${engine} ${prelude}; text.${method}()`, { text }), text.toLowerCase());
 });
 
 test("a locale method that the build has not seen throws instead of ignoring its arguments", async (context) => {

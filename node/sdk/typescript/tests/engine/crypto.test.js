@@ -117,7 +117,15 @@ test("mistakes have the same errors", async () => {
   const hmac = { name: "HMAC", hash };
   const p256 = { name: "ECDSA", namedCurve: "P-256" };
   const signer = (subtle) => subtle.importKey("raw", data, hmac, false, ["sign"]);
+  const pairOf = (subtle, name, usage) => subtle.generateKey({ ...p256, name }, true, [usage]);
+  const jwk = await reference.exportKey("jwk", (await reference.generateKey(p256, true, ["sign", "verify"])).publicKey);
+  await own.importKey("jwk", { ...jwk, alg: "ES256" }, p256, false, ["verify"]);
   const mistakes = [
+    (subtle) => subtle.importKey("jwk", { ...jwk, alg: "ES384" }, p256, false, ["verify"]),
+    async (subtle) => {
+      const [signing, agreeing] = [await pairOf(subtle, "ECDSA", "sign"), await pairOf(subtle, "ECDH", "deriveBits")];
+      return subtle.deriveBits({ name: "ECDH", public: signing.publicKey }, agreeing.privateKey, 128);
+    },
     async (subtle) => subtle.exportKey("raw", await signer(subtle)),
     async (subtle) => subtle.verify(hmac, await signer(subtle), data, data),
     async (subtle) => subtle.sign("Ed25519", await signer(subtle), data),

@@ -31,13 +31,13 @@ function randomOptions() {
   const chosen = OPTIONS.filter(([name]) => (name.endsWith("Style") === hasStyles || name === "hourCycle") && below(2) === 0);
   const options = Object.fromEntries(chosen.map(([name, values]) => [name, values[below(values.length)]]));
   // These are the combinations that are refused.
-  if (!options.year) delete options.era;
+  if (!options.year || options.weekday) delete options.era;
   if (!options.year && !options.month && !options.day && (options.fractionalSecondDigits || !options.hour)) delete options.weekday;
   if (!options.second) delete options.fractionalSecondDigits;
   return { ...options, timeZone: NAMES[below(NAMES.length)], hour12: [true, false][below(8)] };
 }
 
-for (const locale of ["en-US", "de-DE", "ar-EG"]) {
+for (const locale of ["en-US", "de-DE", "de-CH", "ar-EG"]) {
   test(`random options give the same text in ${locale}`, () => {
     const tables = locale === "en-US" ? english : tablesOf(locale);
     for (let round = 0; round < 500; round++) {
@@ -78,7 +78,8 @@ test("what the tables lack is an error", () => {
     { timeZoneName: "longGeneric" },
     { month: "x" },
   ];
-  for (const options of [...lacking, { era: "long", day: "numeric" }]) assert.throws(() => create(english, options), RangeError);
+  for (const options of [...lacking, { era: "long", day: "numeric" }, { era: "long", year: "numeric", weekday: "long" }])
+    assert.throws(() => create(english, options), RangeError);
   assert.throws(() => create(english, { dateStyle: "long", hour: "numeric" }), TypeError);
   // The zone had the same offset then, under another name.
   assert.throws(() => create(english, { timeZone: "Europe/Istanbul", timeZoneName: "long" }).format(Date.UTC(2010, 6)), /no long name/);
@@ -89,10 +90,12 @@ test("what the tables lack is an error", () => {
 test("a locale without data is replaced only by the caller's own fallback", () => {
   const supported = ["en-US", "de"];
   assert.deepEqual(
-    [undefined, "DE-u-nu-latn", ["fr", "de"]].map((locales) => choose(locales, supported)),
+    [undefined, "DE-u-nu-latn", ["fr", "de"], "default", ["default", "de"]].map((locales) => choose(locales, supported)),
     [
       ["en-US", ""],
       ["de", "-u-nu-latn"],
+      ["de", ""],
+      ["en-US", ""],
       ["de", ""],
     ],
   );

@@ -2,10 +2,14 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { collation } from "../../engine/bundler/collation.js";
 import { normalization, properties } from "../../engine/bundler/unicode.js";
 import { collator } from "../../engine/runtime/collator.js";
 import { normalize } from "../../engine/runtime/normalize.js";
 import { expand } from "../../engine/runtime/regexp.js";
+import { weigher } from "../../engine/runtime/weights.js";
+
+const weigh = weigher(collation());
 
 /** Texts of up to five of the pieces, the same in each run. */
 function texts(pieces, count) {
@@ -31,9 +35,11 @@ test("strings compare as in Node.js", () => {
     [..."aAeEsSoOäÄéèßẞæÆœøØöǫơ"],
     [..."a0019 .é"],
     [..."aáàăâǎåäãȧąāảạőşșłđld"],
+    [..."iIıİmµμ2²3 \u00a0\u202f\u00ad'‘’\"“”„‑-þð😀👍🏽❤\ufe0f\u200d٢"],
+    [..."иИйЙеёїіαάΣσςאבاأب李王中あアか가각한กเขकि\ue000"],
   ];
   for (const options of [{}, { numeric: true }, { sensitivity: "base" }, { sensitivity: "accent" }, { sensitivity: "case" }]) {
-    const [own, reference] = [collator("de", options), new Intl.Collator("de", options)];
+    const [own, reference] = [collator(weigh, "de", options), new Intl.Collator("de", options)];
     for (const alphabet of alphabets) {
       // Neighbours in the right order are the hardest pairs.
       const sorted = texts(alphabet, 3000).sort(reference.compare);
@@ -44,11 +50,22 @@ test("strings compare as in Node.js", () => {
   }
 });
 
+test("all characters have the order of their letters, and none is an error", () => {
+  const [own, reference] = [collator(weigh, "en", { sensitivity: "base" }), new Intl.Collator("en", { sensitivity: "base" })];
+  const characters = Array.from({ length: 0x20000 }, (_, point) => String.fromCodePoint(point));
+  // Rare characters of Han follow all others.
+  const isRanked = (character) => !/[\p{C}\u3400-\u4dbf\u{20000}-\u{3ffff}\ufffd]/u.test(character.normalize("NFKD"));
+  const sorted = characters.filter(isRanked).sort(reference.compare);
+  const wrong = sorted.slice(1).filter((b, index) => own.compare(sorted[index], b) !== reference.compare(sorted[index], b));
+  assert.deepEqual(wrong, []);
+  for (const text of ["\u3400", "𠮷", "\ud800", "\u{10ffff}"]) assert.equal(own.compare("z", text), -1);
+});
+
 test("an order that is not implemented is an error", () => {
-  for (const locale of ["sv", "es-ES", "fr-CA", "de-u-co-phonebk"]) assert.throws(() => collator(locale), RangeError);
+  for (const locale of ["sv", "es-ES", "fr-CA", "de-u-co-phonebk"]) assert.throws(() => collator(weigh, locale), RangeError);
   for (const options of [{ caseFirst: "upper" }, { ignorePunctuation: true }, { sensitivity: "x" }])
-    assert.throws(() => collator("en", options), RangeError);
-  assert.throws(() => collator().compare("李", "王"), RangeError);
+    assert.throws(() => collator(weigh, "en", options), RangeError);
+  assert.equal(collator(weigh, "default").resolvedOptions().locale, "en-US");
 });
 
 test("property escapes match the same after their expansion", () => {

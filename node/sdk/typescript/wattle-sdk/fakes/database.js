@@ -31,6 +31,8 @@ export class Database {
   constructor() {
     if (!sqlite) throw new Error('tests with SQL need the package sql.js: run "wattle add sql" and "npm install"');
     this.#sqlite = new sqlite.Database().run("PRAGMA foreign_keys = ON");
+    // Its file then has only committed data, for `readCommitted`.
+    this.#sqlite.run("PRAGMA cache_spill = OFF");
   }
 
   close() {
@@ -55,6 +57,22 @@ export class Database {
         prepared.free();
       }
     });
+  }
+
+  /** Runs a statement beside the open transaction. As on a node, a read sees what is committed, and a write fails. */
+  readCommitted(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
+    // sql.js can only attach another's file, so these would describe the reader's own, empty database.
+    if (/\b(sqlite_master|sqlite_schema|main\.|pragma)/i.test(statement)) throw busy();
+    const reader = new Database();
+    try {
+      const [[, , file]] = this.#sqlite.exec("PRAGMA database_list")[0].values;
+      reader.#sqlite.run("ATTACH ? AS committed", [file]).run("PRAGMA query_only = ON");
+      return reader.run(statement, params);
+    } catch (error) {
+      throw String(error).includes("readonly database") ? busy() : error;
+    } finally {
+      reader.close();
+    }
   }
 
   /** Runs any number of statements without parameters. */
@@ -116,6 +134,10 @@ export class Database {
     this.#savepoints.splice(kind === "release" ? position : position + 1);
     return this.#savepoints.length;
   }
+}
+
+export function busy() {
+  return failure("busy", "a transaction is open on this database: run the statement in it");
 }
 
 function copy(/** @type {import("./outbox.js").Tables} */ { sent, scheduled }) {

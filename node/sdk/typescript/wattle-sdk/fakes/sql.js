@@ -1,7 +1,7 @@
 // Connections and transactions, with a node's rules for `BEGIN`, savepoints and errors.
 
 import { parse } from "./control.js";
-import { Database } from "./database.js";
+import { Database, busy } from "./database.js";
 import { failure } from "./state.js";
 
 /** @import { Variant } from "../rows.js" */
@@ -35,6 +35,7 @@ export class Connection {
   query(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
     const control = controlOf(statement, params);
     const database = Database.named(this.#name);
+    if (!control && database.owner && database.owner !== this) return database.readCommitted(statement, params);
     try {
       if (!control) return this.#usable(database).run(statement, params);
       this.#control(database, control, statement);
@@ -88,7 +89,7 @@ export class Connection {
 
   #usable(/** @type {Database} */ database) {
     if (!database.owner) return database;
-    if (database.owner !== this) throw failure("busy", "a transaction is open on this database: run the statement in it");
+    if (database.owner !== this) throw busy();
     if (this.#failed === database) throw failure("rolled-back", "the transaction was rolled back: run ROLLBACK, and begin again");
     return database;
   }

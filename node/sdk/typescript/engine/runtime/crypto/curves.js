@@ -13,9 +13,9 @@ const DERIVING = ["deriveBits", "deriveKey"];
 
 /** The curves of NIST, each with its identifier: `ecPublicKey` and the curve's name. */
 const NIST = new Map([
-  ["P-256", { curve: p256, identifier: "06072a8648ce3d020106082a8648ce3d030107" }],
-  ["P-384", { curve: p384, identifier: "06072a8648ce3d020106052b81040022" }],
-  ["P-521", { curve: p521, identifier: "06072a8648ce3d020106052b81040023" }],
+  ["P-256", { curve: p256, alg: "ES256", identifier: "06072a8648ce3d020106082a8648ce3d030107" }],
+  ["P-384", { curve: p384, alg: "ES384", identifier: "06072a8648ce3d020106052b81040022" }],
+  ["P-521", { curve: p521, alg: "ES512", identifier: "06072a8648ce3d020106052b81040023" }],
 ]);
 
 /** The tag of the public key inside a private one. */
@@ -25,6 +25,7 @@ export function install() {
   algorithms.set("ECDSA", {
     ...nistKeys,
     usages: ["sign", "verify"],
+    accepts: ({ namedCurve }) => [nist(namedCurve).alg],
     async sign(parameters, key, data) {
       const { crv, d } = materialOf(key);
       return nist(crv).curve.sign(await digest(hashOf(parameters), data), fromBase64(d), { prehash: false, extraEntropy: true });
@@ -45,6 +46,7 @@ export function install() {
     ...octetKeys("Ed25519", ed25519, "06032b6570"),
     usages: ["sign", "verify"],
     jose: () => "Ed25519",
+    accepts: () => ["Ed25519", "EdDSA"],
     sign: (_, key, data) => ed25519.sign(data, fromBase64(materialOf(key).d)),
     verify: (_, key, data, signature) =>
       signature.length === 64 && ed25519.verify(signature, data, fromBase64(materialOf(key).x), { zip215: false }),
@@ -148,7 +150,8 @@ function checkPair({ d }, publicPart, publicPartOf) {
 function agreement(agree) {
   return (parameters, key, bits) => {
     const [own, other] = [materialOf(key), materialOf(parameters.public)];
-    if (other.d !== undefined || other.crv !== own.crv) throw failure("InvalidAccessError", `"public" must be a public key of ${own.crv}`);
+    if (other.d !== undefined || other.crv !== own.crv || parameters.public.algorithm.name !== parameters.name)
+      throw failure("InvalidAccessError", `"public" must be a public key of ${own.crv} for ${parameters.name}`);
     const secret = failingAs("OperationError", () => agree(own, other));
     if (bits !== undefined && bits > secret.length * 8)
       throw failure("OperationError", `${own.crv} gives at most ${secret.length * 8} bits`);

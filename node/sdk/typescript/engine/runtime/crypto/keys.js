@@ -8,6 +8,7 @@
  * @property {string[]} usages
  * @property {(jwk: Jwk, parameters: Parameters) => object} describe Checks a key, and returns the other members of its `algorithm`.
  * @property {(algorithm: Parameters) => string | undefined} [jose] The `alg` of its JSON Web Keys.
+ * @property {(algorithm: Parameters) => string[]} [accepts] The values of `alg` that an imported key may have, if not just that one.
  * @property {(parameters: Parameters) => number} [bits] The length of a new secret key.
  * @property {(parameters: Parameters) => Jwk} [generate] Makes a private key.
  * @property {(format: string, bytes: Bytes, parameters: Parameters) => Jwk} [decode] Reads a key that is not a secret one.

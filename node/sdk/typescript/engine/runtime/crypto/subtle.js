@@ -28,9 +28,9 @@ export const subtle = {
       return create(jwk, parameters, extractable, usages);
     }
     const key = create(pick(data, MEMBERS), parameters, extractable, usages);
-    const alg = algorithm.jose?.(key.algorithm);
-    if (alg && data.alg && data.alg !== alg && !(alg === "Ed25519" && data.alg === "EdDSA"))
-      throw failure("DataError", `the key is for ${data.alg}, not ${alg}`);
+    const algs = algorithm.accepts?.(key.algorithm) ?? [algorithm.jose?.(key.algorithm)];
+    if (algs[0] && data.alg !== undefined && !algs.includes(data.alg))
+      throw failure("DataError", `the key is for ${data.alg}, not ${algs[0]}`);
     if (data.use && usages.length > 0 && data.use !== (algorithm.verify ? "sig" : "enc"))
       throw failure("DataError", `the key's "use" is ${data.use}`);
     if (data.ext === false && extractable) throw failure("DataError", 'the key\'s "ext" forbids extracting it');

@@ -23,6 +23,12 @@ export declare class Database {
         rows: Variant[][];
         changed: bigint;
     };
+    /** Runs a statement beside the open transaction. As on a node, a read sees what is committed, and a write fails. */
+    readCommitted(/** @type {string} */ statement: string, /** @type {Variant[]} */ params: Variant[]): {
+        columns: string[];
+        rows: Variant[][];
+        changed: bigint;
+    };
     /** Runs any number of statements without parameters. */
     script(/** @type {string} */ statements: string): void;
     begin(/** @type {object} */ owner: object): void;
@@ -35,3 +41,9 @@ export declare class Database {
     /** Runs a statement on the savepoint `name`, and returns the number of savepoints that remain. */
     savepoint(/** @type {"savepoint" | "release" | "rollback-to"} */ kind: "savepoint" | "release" | "rollback-to", /** @type {string} */ name: string, /** @type {string} */ statement: string): number;
 }
+export declare function busy(): Error & {
+    payload: {
+        tag: string;
+        val: string;
+    };
+};
