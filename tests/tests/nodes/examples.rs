@@ -37,7 +37,10 @@ fn every_component_of_an_example_has_its_source_in_the_example() {
         for (name, component) in &manifest.components {
             let context = format!("{}: component `{name}`", example.display());
             let source = example.join(component.source.as_ref().expect(&context));
-            assert!(!entries(&source.join("src")).is_empty(), "{context} has no source");
+            // A component in Python has its main module at the top of its folder.
+            let is_python = source.join(format!("{name}.py")).is_file();
+            let has_source = is_python || !entries(&source.join("src")).is_empty();
+            assert!(has_source, "{context} has no source");
             let source = source.canonicalize().unwrap();
             assert!(source.starts_with(example.canonicalize().unwrap()), "{context}");
             assert!(component.wasm.starts_with("build"), "{context}");
