@@ -11,7 +11,7 @@ use wattle_runtime::value::inference::InferenceError;
 /// much memory.
 const MAX_TEXT_BYTES: usize = 256 << 10;
 
-/// Maximum factor by which a normalizer's replacements may lengthen a text.
+/// Maximum factor by which the normalizer or the pre-tokenizer may lengthen a text.
 const MAX_GROWTH: usize = 16;
 
 /// Maximum length of a SentencePiece token, in bytes. The library recurses once for each byte.
@@ -85,8 +85,10 @@ fn guarded<T>(work: impl FnOnce() -> tokenizers::Result<T>) -> tokenizers::Resul
 
 /// Refuses what would exhaust the memory or the stack, which ends the process.
 fn check_bounds(file: &Value) -> tokenizers::Result<()> {
-    if file.get("normalizer").map_or(1, growth) > MAX_GROWTH {
-        return Err(format!("its normalizer lengthens texts more than {MAX_GROWTH} times").into());
+    for part in ["normalizer", "pre_tokenizer"] {
+        if file.get(part).map_or(1, growth) > MAX_GROWTH {
+            return Err(format!("its {part} lengthens texts more than {MAX_GROWTH} times").into());
+        }
     }
     let pieces = file.pointer("/model/vocab").and_then(Value::as_array).into_iter().flatten();
     if pieces.filter_map(|piece| piece.get(0)?.as_str()).any(|text| text.len() > MAX_PIECE_BYTES) {
@@ -95,11 +97,17 @@ fn check_bounds(file: &Value) -> tokenizers::Result<()> {
     Ok(())
 }
 
-/// The factor by which a normalizer's replacements can multiply the characters of a text.
-fn growth(normalizer: &Value) -> usize {
-    let own = normalizer.get("content").and_then(Value::as_str).map_or(1, |to| to.chars().count());
-    let steps = normalizer.get("normalizers").and_then(Value::as_array).into_iter().flatten();
-    steps.map(growth).fold(own.max(1), usize::saturating_mul)
+/// The factor by which a normalizer or a pre-tokenizer can multiply the characters of a text.
+fn growth(part: &Value) -> usize {
+    let length = |name| part.get(name).and_then(Value::as_str).map_or(0, |to| to.chars().count());
+    let own = match part.get("type").and_then(Value::as_str) {
+        // Each byte becomes a character.
+        Some("ByteLevel") => 4,
+        // A prefix is added to each piece between two added tokens, which may be one character.
+        _ => length("content").max(1 + length("prepend")),
+    };
+    let steps = ["normalizers", "pretokenizers"].map(|name| part.get(name)?.as_array());
+    steps.into_iter().flatten().flatten().map(growth).fold(own, usize::saturating_mul)
 }
 
 /// Removes the parts that don't apply, and adds the fields that handwritten files omit and the library requires.
@@ -119,6 +127,27 @@ fn prepare(file: &mut Value) {
         };
         for (name, value) in defaults.as_object().into_iter().flatten() {
             part.entry(name).or_insert_with(|| value.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefixes_and_byte_level_steps_count_as_growth() {
+        let accepts = |part: &str, list: &str, steps: Vec<Value>| {
+            check_bounds(&json!({ part: { "type": "Sequence", list: steps } })).is_ok()
+        };
+        let prefix = |text: &str| json!({ "type": "Prepend", "prepend": text });
+        let spaces = json!({ "type": "Replace", "pattern": { "String": " " }, "content": "▁" });
+        let bytes = json!({ "type": "ByteLevel" });
+        assert!(accepts("normalizer", "normalizers", vec![prefix("▁"), spaces]));
+        assert!(!accepts("normalizer", "normalizers", vec![prefix(&"a".repeat(16))]));
+        for (part, list) in [("normalizer", "normalizers"), ("pre_tokenizer", "pretokenizers")] {
+            assert!(accepts(part, list, vec![bytes.clone()]));
+            assert!(!accepts(part, list, vec![bytes.clone(); 3]));
         }
     }
 }
