@@ -15,7 +15,7 @@ use crate::engine::{
 use crate::interface_names::InterfaceNames;
 use crate::value;
 
-/// The largest component that is compiled, in bytes. Python's are near 18 MB.
+/// The largest component that is compiled, in bytes. Python's are near 28 MB.
 const MAX_SIZE: usize = 128 << 20;
 
 /// A compiled component. Cheap to clone.
@@ -281,12 +281,12 @@ impl Component {
         (instances / places).max(1) as usize
     }
 
-    /// Whether nodes of version 0.3 can't start it: they allow four memories and eight tables, and call no release
-    /// candidate of `wasi:http`.
+    /// Whether nodes of version 0.3 can't start it: they have lower limits for its parts, and call no release candidate
+    /// of `wasi:http`. This copies its code, so keep it off the path of calls.
     pub fn needs_release_0_4(&self) -> bool {
-        let (memories, tables) = self.inner.code.required;
         let mut handlers = self.exports().iter().filter(|one| one.contract.is_http_handler());
-        memories > 4 || tables > 8 || (self.answers_http() && handlers.all(Interface::is_candidate))
+        (self.answers_http() && handlers.all(Interface::is_candidate))
+            || !self.inner.code.fits_0_3()
     }
 
     /// The engine that compiled it.
@@ -406,6 +406,33 @@ mod tests {
         assert_eq!(within("(memory 1) (memory 1) (memory 1)"), 85);
         assert_eq!(within("(table 1 funcref) (table 1 funcref)"), 256);
         assert_eq!(within("(memory 1) (table 1 funcref) (table 1 funcref) (table 1 funcref)"), 128);
+    }
+
+    #[test]
+    fn more_core_instances_or_instance_data_than_0_3_allows_need_0_4() {
+        // Each global takes 16 bytes of instance data.
+        let globals = "(global (mut i32) (i32.const 0))".repeat(12_000);
+        let large = format!("(func {})", "f64.const 0 drop ".repeat(7_000));
+        // Components are split, and get baseline code, from 2 MiB.
+        let padding = format!(r#"(@custom "padding" "{}")"#, "a".repeat(2 << 20));
+        for (module, padding, fitting, exceeding) in [
+            ("", "", 64, 65),
+            (&*globals, "", 5, 6),
+            (&*globals, &*padding, 5, 6),
+            (&*format!("{globals} {large}"), &*padding, 2, 6),
+        ] {
+            let needs = |instances| {
+                let all = "(core instance (instantiate $m))".repeat(instances);
+                let text = format!("(component (core module $m {module}) {all} {padding})");
+                let bytes = wat::parse_str(text).unwrap();
+                let config =
+                    crate::EngineConfig { instances: 2, baseline: true, ..Default::default() };
+                let engine = Engine::new(config).unwrap();
+                Component::load(&engine, &Digest::of(&bytes), &bytes).unwrap().needs_release_0_4()
+            };
+            let case = (module.len(), padding.len());
+            assert_eq!([fitting, exceeding].map(needs), [false, true], "{case:?}");
+        }
     }
 
     #[test]

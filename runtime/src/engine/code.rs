@@ -9,6 +9,7 @@ use wattle_contracts::id::Digest;
 
 use super::apart::{Input, precompile};
 use super::parts::Parts;
+use super::settings::as_in_0_3;
 use super::split::{Split, import_name};
 use super::tiers::Urgency;
 use super::{Engine, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
@@ -21,6 +22,8 @@ pub(crate) struct Code {
     modules: Vec<(Digest, Arc<Module>)>,
     /// The numbers of memories and tables of an instance.
     pub(crate) required: (u32, u32),
+    /// See [`Split::shared_data`].
+    shared_data: usize,
 }
 
 impl Code {
@@ -28,6 +31,19 @@ impl Code {
     pub(crate) fn module(&self, name: &str) -> Option<&Module> {
         let mut all = self.modules.iter().enumerate();
         all.find(|(index, _)| import_name(*index) == name).map(|(_, (_, module))| &**module)
+    }
+
+    /// Whether an instance is within the limits of version 0.3. wasmtime reveals the number of core instances and the size
+    /// of their data only by refusing to load a component, so this loads a copy of the code.
+    pub(crate) fn fits_0_3(&self) -> bool {
+        let ((memories, tables), inner) = (self.required, &self.engine.inner);
+        let load = || {
+            let engine = as_in_0_3(&inner.config, inner.abi, inner.tier, self.shared_data)?;
+            Component::load(&engine, &self.component.serialize()?)
+        };
+        memories <= 4
+            && tables <= 8
+            && load().inspect_err(|error| tracing::debug!(?error, "0.3 can't load it")).is_ok()
     }
 
     /// Copies the code to another engine for the same kind of functions. Nothing is compiled.
@@ -42,7 +58,13 @@ impl Code {
             };
             modules.push((*digest, copy));
         }
-        Ok(Self { engine, component, modules, required: self.required })
+        Ok(Self {
+            engine,
+            component,
+            modules,
+            required: self.required,
+            shared_data: self.shared_data,
+        })
     }
 }
 
@@ -74,12 +96,21 @@ pub(super) struct Source<'a> {
     /// The size that determines how long `parts` take to compile, in bytes.
     size: usize,
     required: Option<(u32, u32)>,
+    shared_data: usize,
 }
 
 impl<'a> Source<'a> {
     pub(super) fn whole(digest: Digest, parts: Parts<'a>) -> Self {
         let size = parts.component.len();
-        Self { origin: digest, digest, parts, modules: Vec::new(), size, required: None }
+        Self {
+            origin: digest,
+            digest,
+            parts,
+            modules: Vec::new(),
+            size,
+            required: None,
+            shared_data: 0,
+        }
     }
 
     pub(super) fn split(origin: Digest, split: &'a Split) -> Self {
@@ -90,6 +121,7 @@ impl<'a> Source<'a> {
             modules: split.modules.iter().map(|file| (Digest::of(file), file.as_slice())).collect(),
             size: split.code_size,
             required: Some(split.required),
+            shared_data: split.shared_data,
         }
     }
 
@@ -160,7 +192,8 @@ impl<'a> Found<'a> {
         let counted = component.resources_required().map(|all| (all.num_memories, all.num_tables));
         let required =
             counted.or(source.required).unwrap_or((MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT));
-        Ok(Code { engine: self.engine.clone(), component, modules, required })
+        let (engine, shared_data) = (self.engine.clone(), source.shared_data);
+        Ok(Code { engine, component, modules, required, shared_data })
     }
 }
 

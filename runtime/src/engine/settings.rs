@@ -33,7 +33,7 @@ pub(crate) const CORE_INSTANCES_PER_COMPONENT: u32 = 4 * MEMORIES_PER_COMPONENT;
 
 /// wasmtime's own data for one component instance, in bytes. A JavaScript engine needs some hundred KiB, and a
 /// composition has one in each part.
-const INSTANCE_DATA_BYTES: usize = 16 << 20;
+pub(super) const INSTANCE_DATA_BYTES: usize = 16 << 20;
 
 /// Elements that one table may have: the engines of JavaScript and Python have tens of thousands
 /// of functions in theirs.
@@ -139,6 +139,23 @@ pub(super) fn for_tier(config: &EngineConfig, abi: Abi, tier: Tier) -> Config {
 }
 
 pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmtime::Engine> {
+    wasmtime::Engine::new(common(config, abi).allocation_strategy(pool(config)))
+}
+
+/// An engine that only loads what the pool of version 0.3 accepts, less `taken` bytes of its instance data.
+pub(super) fn as_in_0_3(
+    config: &EngineConfig,
+    abi: Abi,
+    tier: Tier,
+    taken: usize,
+) -> wasmtime::Result<wasmtime::Engine> {
+    let mut pool = pool(&EngineConfig { instances: 1, ..config.clone() });
+    pool.max_core_instances_per_component(64)
+        .max_component_instance_size((1_usize << 20).saturating_sub(taken));
+    wasmtime::Engine::new(for_tier(config, abi, tier).allocation_strategy(pool))
+}
+
+fn pool(config: &EngineConfig) -> PoolingAllocationConfig {
     let instances = config.instances;
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(instances)
@@ -159,9 +176,7 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
         .table_keep_resident(KEEP_RESIDENT)
         // Wipes only the pages that were written, on Linux 6.7 and later (docs/internals/decisions/0001).
         .pagemap_scan(wasmtime::Enabled::Auto);
-    let mut config = common(config, abi);
-    config.allocation_strategy(pool);
-    wasmtime::Engine::new(&config)
+    pool
 }
 
 #[cfg(test)]

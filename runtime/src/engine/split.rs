@@ -9,14 +9,15 @@ use std::convert::Infallible;
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
 use wasm_encoder::{
     Component, ComponentImportSection, ComponentSectionId, ComponentTypeRef, CoreTypeSection,
-    InstanceSection, ModuleArg, RawSection,
+    InstanceSection, ModuleArg, RawSection, SectionId,
 };
 use wasmparser::{
     ComponentAlias, ComponentExternalKind, ComponentOuterAliasKind, Instance, Parser, Payload,
 };
 
 use self::module::{CoreModule, MEMORY_IMPORT};
-use super::CORE_INSTANCES_PER_COMPONENT;
+use super::settings::INSTANCE_DATA_BYTES;
+use super::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 
 /// The size of code from which a module is shared, in bytes.
 const MIN_SHARED_CODE: usize = 64 << 10;
@@ -32,15 +33,33 @@ pub(super) struct Split {
     pub(super) modules: Vec<Vec<u8>>,
     /// The size of the code that stays in the component, in bytes.
     pub(super) code_size: usize,
-    /// The numbers of memories and tables that the original defines.
+    /// The numbers of memories and tables of an instance.
     pub(super) required: (u32, u32),
+    /// An estimate of wasmtime's own data for the instances of `modules`, in bytes.
+    pub(super) shared_data: usize,
 }
 
 impl Split {
     /// `None` if the component has no large module, is malformed, or does more with its modules than to instantiate them.
+    /// Also if it may exceed the limits of an instance, since the pool does not count imported modules.
     pub(super) fn of(bytes: &[u8]) -> Option<Self> {
-        let Outline { sections, modules, instantiated, code_size, required } = Outline::of(bytes)?;
+        let Outline { sections, modules, instantiated, code_size } = Outline::of(bytes)?;
         let is_shared = |module: &CoreModule<'_>| module.code_size() >= MIN_SHARED_CODE;
+        let (mut memories, mut tables, mut shared_data) = (0_u32, 0_u32, 0_usize);
+        for index in &instantiated {
+            let module = modules.get(*index as usize)?;
+            memories = memories.checked_add(module.count(SectionId::Memory)?)?;
+            tables = tables.checked_add(module.count(SectionId::Table)?)?;
+            if is_shared(module) {
+                shared_data = shared_data.checked_add(module.instance_data())?;
+            }
+        }
+        if memories > MEMORIES_PER_COMPONENT
+            || tables > TABLES_PER_COMPONENT
+            || shared_data > INSTANCE_DATA_BYTES
+        {
+            return None;
+        }
         // Two instances of a module must not get the same memory, and the memory's own instance must fit too.
         let with_memory = (0..).zip(&modules).find(|(index, module)| {
             is_shared(module)
@@ -83,7 +102,8 @@ impl Split {
             component: component.finish(),
             modules: shared,
             code_size: code_size.saturating_sub(shared_size),
-            required,
+            required: (memories, tables),
+            shared_data,
         })
     }
 }
@@ -106,7 +126,6 @@ struct Outline<'a> {
     /// The module of each core instance that has one.
     instantiated: Vec<u32>,
     code_size: usize,
-    required: (u32, u32),
 }
 
 impl<'a> Outline<'a> {
@@ -114,13 +133,10 @@ impl<'a> Outline<'a> {
         let (mut outline, mut depth) = (Self::default(), 0_u32);
         for payload in Parser::new(0).parse_all(bytes) {
             let payload = payload.ok().filter(|payload| !passes_modules(payload))?;
-            let (memories, tables) = &mut outline.required;
             match &payload {
                 Payload::Version { .. } => depth += 1,
                 Payload::End(_) => depth = depth.checked_sub(1)?,
                 Payload::CodeSectionStart { range, .. } => outline.code_size += range.len(),
-                Payload::MemorySection(all) => *memories = memories.checked_add(all.count())?,
-                Payload::TableSection(all) => *tables = tables.checked_add(all.count())?,
                 Payload::CustomSection(_) => {}
                 _ if depth == 1 => outline.add(payload, bytes)?,
                 // A nested component may be instantiated many times, so its modules can't be counted.
@@ -258,6 +274,25 @@ mod tests {
         assert_eq!((split.modules.len(), split.required), (1, (1, 1)));
         assert!(is_valid(&split.component) && has_data(&split.component));
         assert!(is_valid(&split.modules[0]) && !has_data(&split.modules[0]));
+    }
+
+    #[test]
+    fn each_instance_of_a_module_counts_and_too_many_prevent_the_split() {
+        let required = |module: &str, instances: usize| {
+            let code = "f64.const 0 drop ".repeat(7_000);
+            let all = "(core instance (instantiate $m))".repeat(instances);
+            let text = format!(
+                "(component (core module $large (func {code})) (core instance (instantiate $large))
+                    (core module $unused (memory 0)) (core module $m {module}) {all})"
+            );
+            Split::of(&wat::parse_str(text).unwrap()).map(|split| split.required)
+        };
+        assert_eq!(required("(memory 0) (table 0 funcref)", 256), Some((256, 256)));
+        assert_eq!(required("(memory 0)", 257), None);
+        assert_eq!(required("(table 0 funcref)", 513), None);
+        let (code, globals) = ("f64.const 0 drop ", "(global i32 (i32.const 0))");
+        let large = format!("{} (func {})", globals.repeat(2_000), code.repeat(7_000));
+        assert_eq!([2, 1_000].map(|count| required(&large, count)), [Some((0, 0)), None]);
     }
 
     proptest! {

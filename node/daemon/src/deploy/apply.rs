@@ -226,7 +226,7 @@ impl Deployer {
                 .check_component(&app, &links, name, &found.component)
                 .map_err(|why| failed(request, name, declared, why))?;
             if actor.component().needs_release_0_4() {
-                let what = "a component with the HTTP handler of Spin 2, or with more than four parts, needs";
+                let what = "a component with the HTTP handler of Spin 2, or with many or large parts, needs";
                 self.check_members_read(RELEASE_0_4, what).await?;
             }
             if actor.needs_release_0_3() {
@@ -383,9 +383,11 @@ impl Deployer {
         for route in app.http.iter().filter(|route| route.component == *name) {
             if !component.answers_http() && !spec.handles_websockets() {
                 if spec.exports.iter().any(|export| *export == *"fermyon:spin/inbound-http") {
-                    return Err("it was built with an SDK for Spin 1, whose `fermyon:spin/inbound-http` \
+                    return Err(
+                        "it was built with an SDK for Spin 1, whose `fermyon:spin/inbound-http` \
                                 nodes don't call: build it with a current SDK"
-                        .into());
+                            .into(),
+                    );
                 }
                 return Err(format!(
                     "it has the HTTP route `{}`, but does not export `wasi:http/incoming-handler` or \
@@ -437,9 +439,11 @@ impl Deployer {
         let actor =
             Actor::new(component, config, host_services).map_err(|error| error.to_string())?;
         if spec.service && !actor.is_program() {
-            return Err("it has `service = true`, but does not export `wasi:cli/run`: build it as a \
+            return Err(
+                "it has `service = true`, but does not export `wasi:cli/run`: build it as a \
                         program with a `main` function, or remove that key"
-                .into());
+                    .into(),
+            );
         }
         let is_component =
             |to: &ComponentId| to.app == app.name && app.components.contains_key(&to.name);

@@ -6,28 +6,60 @@ use wasm_encoder::{
     RawSection, SectionId,
 };
 use wasmparser::{
-    BinaryReader, ExternalKind, ImportSectionReader, MemorySectionReader, Parser, Payload, TypeRef,
+    BinaryReader, ElementItems, ExternalKind, ImportSectionReader, MemorySectionReader, Parser,
+    Payload, TypeRef,
 };
 
 /// The module name under which the code imports its memory.
 pub(super) const MEMORY_IMPORT: &str = "wattle:shared";
 const MEMORY: &str = "memory";
 
+/// The size of the largest entry in wasmtime's data for an instance, a function reference, in bytes.
+const ENTRY_BYTES: usize = 32;
+
 /// A core module, as a list of sections.
 pub(super) struct CoreModule<'a> {
     bytes: &'a [u8],
     sections: Vec<RawSection<'a>>,
+    /// The number of its imports, exports, globals and table elements.
+    entries: usize,
 }
 
 impl<'a> CoreModule<'a> {
     pub(super) fn of(bytes: &'a [u8]) -> Option<Self> {
-        let mut sections = Vec::new();
+        let (mut sections, mut entries) = (Vec::new(), 0_usize);
+        let mut add = |count: u32| entries = entries.saturating_add(count as usize);
         for payload in Parser::new(0).parse_all(bytes) {
-            if let Some((id, range)) = payload.ok()?.as_section() {
+            let payload = payload.ok()?;
+            if let Some((id, range)) = payload.as_section() {
                 sections.push(RawSection { id, data: bytes.get(range)? });
             }
+            match payload {
+                Payload::ImportSection(all) => add(all.count()),
+                Payload::ExportSection(all) => add(all.count()),
+                Payload::GlobalSection(all) => add(all.count()),
+                Payload::ElementSection(segments) => {
+                    for segment in segments {
+                        add(match segment.ok()?.items {
+                            ElementItems::Functions(all) => all.count(),
+                            ElementItems::Expressions(_, all) => all.count(),
+                        });
+                    }
+                }
+                _ => {}
+            }
         }
-        Some(Self { bytes, sections })
+        Some(Self { bytes, sections, entries })
+    }
+
+    /// The number of items in a section. `None` if it is malformed.
+    pub(super) fn count(&self, id: SectionId) -> Option<u32> {
+        self.reader(id).map_or(Some(0), |mut reader| reader.read_var_u32().ok())
+    }
+
+    /// A generous estimate of wasmtime's own data for one instance, in bytes.
+    pub(super) fn instance_data(&self) -> usize {
+        self.entries.saturating_mul(ENTRY_BYTES)
     }
 
     pub(super) fn whole(&self) -> Vec<u8> {
