@@ -151,6 +151,12 @@ impl Actor {
         self.shared.in_flight.load(Ordering::Relaxed)
     }
 
+    /// Notes that it has been replaced or stopped. Its calls in flight go on, but quiet gRPC streams time out like other
+    /// responses, or they would keep its code running without limit.
+    pub fn retire(&self) {
+        self.shared.retired.store(true, Ordering::Relaxed);
+    }
+
     /// Whether it would refuse one more call now.
     pub fn is_full(&self) -> bool {
         self.in_flight() >= self.shared.limits.concurrency

@@ -2,6 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -55,6 +56,8 @@ pub struct MovingDeadline {
     patience: Duration,
     /// The deadline is never extended beyond this.
     latest: Option<Instant>,
+    /// Whether the component has been replaced or stopped. Its streams may then no longer be quiet.
+    retired: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -63,6 +66,8 @@ struct Progress {
     /// When part of a body was last transferred.
     moved: Instant,
     client: Client,
+    /// Whether the client waits for more of the response. If not, the component may be blocked in a write.
+    is_awaited: bool,
     component: Activity,
     /// The number of the component's outgoing gRPC calls.
     outgoing: usize,
@@ -98,17 +103,29 @@ impl Drop for OutgoingStream {
 
 impl MovingDeadline {
     /// Creates a deadline at `at`, which is never extended to more than `longest` from now.
-    pub(crate) fn new(at: Instant, longest: Option<Duration>) -> Self {
+    pub(crate) fn new(at: Instant, longest: Option<Duration>, retired: Arc<AtomicBool>) -> Self {
         let now = Instant::now();
         let latest = longest.and_then(|longest| now.checked_add(longest));
         let (client, component) = (Client::None, Activity::Running);
-        let progress = Progress { deadline: at, moved: now, client, component, outgoing: 0 };
-        Self { progress: Mutex::new(progress), patience: at.saturating_duration_since(now), latest }
+        let progress = Progress {
+            deadline: at,
+            moved: now,
+            client,
+            is_awaited: false,
+            component,
+            outgoing: 0,
+        };
+        Self {
+            progress: Mutex::new(progress),
+            patience: at.saturating_duration_since(now),
+            latest,
+            retired,
+        }
     }
 
     /// Creates an idle timeout of `patience`, with no limit on the total time.
     pub fn after(patience: Duration) -> Self {
-        Self::new(Instant::now() + patience, None)
+        Self::new(Instant::now() + patience, None, Arc::default())
     }
 
     /// The deadline if there is no further progress.
@@ -124,6 +141,11 @@ impl MovingDeadline {
 
     pub(crate) fn set_client(&self, client: Client) {
         self.progress().client = client;
+    }
+
+    /// Notes whether the last poll of the response's body is pending.
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        self.progress().is_awaited = is_awaited;
     }
 
     /// Whether the response has begun, and is still being read.
@@ -179,7 +201,8 @@ impl MovingDeadline {
             Client::Unwatched => progress.outgoing > 0 && progress.moved.elapsed() < MAX_QUIET,
             Client::Watched => true,
         };
-        if may_wait && progress.component == Activity::Waiting {
+        let is_quiet = progress.is_awaited && progress.component == Activity::Waiting;
+        if may_wait && is_quiet && !self.retired.load(Ordering::Relaxed) {
             self.extend(&mut progress);
         }
         progress
@@ -205,7 +228,7 @@ mod tests {
     /// The time in seconds until a transfer that makes progress every second times out.
     async fn lasts(longest: Option<Duration>) -> u64 {
         let begun = Instant::now();
-        let deadline = MovingDeadline::new(begun + 3 * SECOND, longest);
+        let deadline = MovingDeadline::new(begun + 3 * SECOND, longest, Arc::default());
         let moves = async {
             for _ in 0..20 {
                 tokio::time::sleep(SECOND).await;
@@ -224,22 +247,49 @@ mod tests {
         assert_eq!(lasts(Some(SECOND)).await, 3);
     }
 
-    /// The seconds until a component times out that only waits, with a client that leaves after an hour.
-    async fn waits(client: Client, calls_out: bool, longest: Option<Duration>) -> u64 {
-        let begun = Instant::now();
-        let deadline = Arc::new(MovingDeadline::new(begun + 30 * SECOND, longest));
+    /// The deadline of a response that `client` waits for.
+    fn awaited(client: Client, longest: Option<Duration>) -> Arc<MovingDeadline> {
+        let deadline = MovingDeadline::new(Instant::now() + 30 * SECOND, longest, Arc::default());
         deadline.set_client(client);
-        let _stream = calls_out.then(|| deadline.outgoing_stream());
-        let leaves = async {
-            tokio::time::sleep(3601 * SECOND).await;
-            deadline.set_client(Client::None);
-            std::future::pending().await
+        deadline.set_awaited(true);
+        Arc::new(deadline)
+    }
+
+    /// The seconds until a component times out that only waits, if `event` happens after `seconds`.
+    async fn ends(deadline: &MovingDeadline, seconds: u32, event: impl Fn()) -> u64 {
+        let begun = Instant::now();
+        let happens = async {
+            tokio::time::sleep(seconds * SECOND).await;
+            event();
+            tokio::time::sleep(3600 * SECOND).await;
         };
         tokio::select! {
-            outcome = deadline.limit_component(std::future::pending::<()>()) => outcome.unwrap_err(),
-            never = leaves => never,
-        };
+            biased;
+            outcome = deadline.limit_component(std::future::pending::<()>()) => assert!(outcome.is_err()),
+            () = happens => {}
+        }
         begun.elapsed().as_secs()
+    }
+
+    /// The same with a client that leaves after an hour.
+    async fn waits(client: Client, calls_out: bool, longest: Option<Duration>) -> u64 {
+        let deadline = awaited(client, longest);
+        let _stream = calls_out.then(|| deadline.outgoing_stream());
+        ends(&deadline, 3601, || deadline.set_client(Client::None)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_times_out_once_its_client_stops_reading_or_its_component_is_retired() {
+        for client in [Client::Watched, Client::Unwatched] {
+            let deadline = awaited(client, None);
+            let _stream = deadline.outgoing_stream();
+            assert_eq!(ends(&deadline, 100, || deadline.set_awaited(false)).await, 130);
+
+            let deadline = awaited(client, None);
+            let _stream = deadline.outgoing_stream();
+            let retire = || deadline.retired.store(true, Ordering::Relaxed);
+            assert_eq!(ends(&deadline, 100, retire).await, 130);
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -253,8 +303,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_endless_loop_times_out_in_a_grpc_stream_too() {
-        let (begun, deadline) = (Instant::now(), MovingDeadline::after(30 * SECOND));
-        deadline.set_client(Client::Watched);
+        let (begun, deadline) = (Instant::now(), awaited(Client::Watched, None));
         let spins = poll_fn(|_| {
             deadline.preempt();
             std::task::Poll::<()>::Pending

@@ -89,7 +89,10 @@ impl Running {
     pub fn insert(&self, id: ComponentId, spec: ComponentSpec, actor: Arc<Actor>) {
         self.set_status(id.clone(), Status::Running);
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
-        actors.insert(id, Entry { actor, spec: Arc::new(spec), since: SystemTime::now() });
+        let entry = Entry { actor, spec: Arc::new(spec), since: SystemTime::now() };
+        if let Some(old) = actors.insert(id, entry) {
+            old.actor.retire();
+        }
         self.changes.fetch_add(1, Ordering::Release);
     }
 
@@ -130,6 +133,7 @@ impl Running {
     pub fn stop(&self, id: &ComponentId) -> bool {
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
         let Some(entry) = actors.remove(id) else { return false };
+        entry.actor.retire();
         let stopped = (Instant::now(), id.clone(), entry);
         self.ending.lock().unwrap_or_else(PoisonError::into_inner).push(stopped);
         self.changes.fetch_add(1, Ordering::Release);
@@ -153,7 +157,7 @@ impl Running {
     /// another reason. Calls in flight are finished.
     pub fn refuse(&self, id: &ComponentId, why: &str) -> bool {
         let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
-        let ran = actors.remove(id).is_some();
+        let ran = actors.remove(id).inspect(|entry| entry.actor.retire()).is_some();
         self.changes.fetch_add(1, Ordering::Release);
         drop(actors);
         self.retried.lock().unwrap_or_else(PoisonError::into_inner).remove(id);

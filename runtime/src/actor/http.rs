@@ -40,7 +40,7 @@ impl Actor {
         context: CallContext,
         mut request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        if !SpinRoutes::set_headers(self.spin_routes.as_ref(), &context.source, &mut request) {
+        if !self.route_as_spin(&context, &mut request) {
             let mut response = Response::new(HttpBody::empty());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return Ok(response);
@@ -53,6 +53,11 @@ impl Actor {
         let response = response.map_err(|error| self.shared.failed(trace, "http", error))?;
         self.shared.calls.answered(response.status());
         Ok(response)
+    }
+
+    /// Sets Spin's headers if the component has Spin's routes. Returns false if none of those matches.
+    fn route_as_spin(&self, context: &CallContext, request: &mut Request<HttpBody>) -> bool {
+        self.spin_routes.as_ref().is_none_or(|routes| routes.set_headers(&context.source, request))
     }
 
     async fn answer(
@@ -130,7 +135,8 @@ impl Actor {
         let mut seat = self.instances.seat(&self.shared, context)?;
         let longest = self.shared.limits.streaming;
         let deadline = seat.state()?.deadline();
-        let deadline = Arc::new(MovingDeadline::new(deadline, longest));
+        let deadline =
+            Arc::new(MovingDeadline::new(deadline, longest, self.shared.retired.clone()));
         seat.state_mut()?.end_by(deadline.clone());
         let mut request = request;
         if !request.body().is_end_stream() {
@@ -246,6 +252,7 @@ impl Body for Streaming {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
+        self.moving.set_awaited(polled.is_pending());
         polled.map(|frame| match (frame, self.broken.get()) {
             (Some(Ok(frame)), _) => {
                 self.moving.put_off();

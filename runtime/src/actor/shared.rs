@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -28,6 +28,8 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) host_services: Arc<dyn HostServices>,
     pub(super) in_flight: AtomicUsize,
+    /// See [`Actor::retire`](super::Actor::retire).
+    pub(super) retired: Arc<AtomicBool>,
     pub(super) calls: CallCounter,
     pub(super) outcomes: OutcomeCounters,
     /// Linear memory of all instances, in bytes.
@@ -64,6 +66,7 @@ impl Shared {
             limits,
             host_services,
             in_flight: AtomicUsize::new(0),
+            retired: Arc::default(),
             calls: CallCounter::default(),
             outcomes: OutcomeCounters::default(),
             memory: AtomicUsize::new(0),

@@ -1,14 +1,16 @@
 //! gRPC in both directions, against the client and the server of Python's `grpcio`.
 
 use std::net::SocketAddr;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout};
 use wattle_tests::certificate::Certificate;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::requirement::left_out;
 use wattle_tests::servers::Server;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 use wattle_tests::{TestMesh, Up, paths, ports};
 
 /// The interpreter for which Debian installs its packages.
@@ -51,6 +53,42 @@ async fn lines(client: Command) -> Vec<String> {
     let output = client.kill_on_drop(true).output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().lines().map(Into::into).collect()
+}
+
+/// The replies and the status of a call with a silence of `seconds` between its two messages.
+async fn paused(gateway: SocketAddr, upstream: &str, seconds: &str) -> String {
+    let mut client = peer("pause");
+    client.args([&gateway.to_string(), upstream, seconds]);
+    lines(client).await.concat()
+}
+
+/// Waits until a call succeeds. The first ones also load code and open connections, which may exceed a short timeout.
+async fn warm_up(gateway: SocketAddr, upstream: &str) {
+    eventually("a call succeeds", PATIENCE, async || {
+        let outcome = paused(gateway, upstream, "0").await;
+        holds(outcome == "[1, 2] OK", outcome)
+    })
+    .await;
+}
+
+/// A client in the background, which is killed when it is dropped.
+struct Client {
+    _process: Child,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+impl Client {
+    fn start(role: &str, gateway: SocketAddr) -> Self {
+        let mut command = tokio::process::Command::from(peer(role));
+        command.arg(gateway.to_string()).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut process = command.spawn().unwrap();
+        let output = BufReader::new(process.stdout.take().unwrap()).lines();
+        Self { _process: process, output }
+    }
+
+    async fn line(&mut self) -> String {
+        within("the client's next line", PATIENCE, self.output.next_line()).await.unwrap().unwrap()
+    }
 }
 
 fn has_grpcio() -> bool {
@@ -127,11 +165,6 @@ async fn a_quiet_stream_outlasts_the_idle_timeout_but_not_a_time_limit() {
     let nodes = ["a", "b"].map(|name| mesh.node(name).http().args(["--http-timeout", "4"]));
     let [a, b] = Up::start_all(nodes).await;
     meet(&[&a, &b], PATIENCE).await;
-    let paused = async |gateway: SocketAddr, upstream: &str| {
-        let mut client = peer("pause");
-        client.args([&gateway.to_string(), upstream, "10"]);
-        lines(client).await.concat()
-    };
     let (local, remote, upstream) = (a.http().await, b.http().await, format!("http://{plain}"));
 
     for (limits, expected) in [("", "[1, 2] OK"), ("limits = { time = \"5s\" }\n", "[1] INTERNAL")]
@@ -140,9 +173,56 @@ async fn a_quiet_stream_outlasts_the_idle_timeout_but_not_a_time_limit() {
         let app = ManifestText::new(&app).and(&format!("hosts = [\"{plain}\"]\n"));
         let app = app.on("component.probe", "a").on("provider.web", "b");
         b.run(&app.write(&mesh, "app.toml").await, "probe/probe", &a).await;
-        let outcomes =
-            tokio::join!(paused(local, ""), paused(remote, ""), paused(remote, &upstream));
+        tokio::join!(warm_up(local, ""), warm_up(remote, ""), warm_up(remote, &upstream));
+        let outcomes = tokio::join!(
+            paused(local, "", "10"),
+            paused(remote, "", "10"),
+            paused(remote, &upstream, "10")
+        );
         assert_eq!(<[String; 3]>::from(outcomes), [expected; 3]);
     }
     server.stop();
+}
+
+#[tokio::test]
+async fn a_stream_ends_if_its_client_stops_reading_or_its_component_is_replaced_or_removed() {
+    if !has_grpcio() {
+        let test =
+            "a_stream_ends_if_its_client_stops_reading_or_its_component_is_replaced_or_removed";
+        return left_out(test, "python3-grpcio is not installed");
+    }
+    let mesh = TestMesh::new().await;
+    let [node] = Up::start_all([mesh.node("a").http().args(["--http-timeout", "4"])]).await;
+    let gateway = node.http().await;
+    let deploy = async |version: u32| {
+        let config = format!("config = {{ version = \"{version}\" }}\nuses =");
+        let app = ManifestText::new(APP.replace("uses =", &config));
+        let app = app.and("hosts = [\"example.com\"]\n").write(&mesh, "app.toml").await;
+        node.run(&app, "probe/probe", &node).await;
+        warm_up(gateway, "").await;
+    };
+    let quiet = async || {
+        let mut client = Client::start("hold", gateway);
+        assert_eq!(client.line().await, "1");
+        client
+    };
+    deploy(1).await;
+
+    let timeouts = async || {
+        let log = node.verb(["logs", "probe"]).await.ok();
+        log.matches("probe/probe did not respond in time").count()
+    };
+    let before = timeouts().await;
+    let mut stalled = Client::start("stall", gateway);
+    assert_eq!(stalled.line().await, "65536");
+    eventually("the call times out", PATIENCE, async || holds(timeouts().await > before, before))
+        .await;
+    drop(stalled);
+
+    let mut replaced = quiet().await;
+    deploy(2).await;
+    assert_eq!(replaced.line().await, "INTERNAL");
+    let mut removed = quiet().await;
+    node.verb(["app", "rm", "probe"]).await.ok();
+    assert_eq!(removed.line().await, "INTERNAL");
 }

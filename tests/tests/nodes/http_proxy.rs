@@ -24,6 +24,7 @@ server {
         proxy_set_header Host $host;
         proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
         proxy_set_header X-Forwarded-Proto https;
+        proxy_set_header Spin-Path-Info /docs;
         proxy_buffering off;
         proxy_request_buffering off;
     }
@@ -50,6 +51,7 @@ async fn a_proxy_in_front_changes_nothing() {
         "GET https://shop.example/request",
         "x-forwarded-for: 127.0.0.1, 127.0.0.1",
         ";proto=https",
+        "spin-path-info: /docs",
     ] {
         assert!(seen.contains(part), "no `{part}` in {seen}");
     }

@@ -11,17 +11,6 @@ use wattle_contracts::call::Source;
 use wattle_contracts::id::ConfigName;
 use wattle_contracts::record::{PathPattern, internal_host_name};
 
-/// The headers that Spin sets on every request, without their prefix `spin-`.
-const NAMES: [&str; 7] = [
-    "base-path",
-    "client-addr",
-    "component-route",
-    "full-url",
-    "matched-route",
-    "path-info",
-    "raw-component-route",
-];
-
 /// The routes of a component, as Spin writes them: `/shop/:id/...`.
 pub(in crate::actor) struct SpinRoutes(Vec<String>);
 
@@ -43,29 +32,22 @@ impl SpinRoutes {
         Some(Self(routes))
     }
 
-    /// Sets the headers of `routes` on `request`. Returns false if none of them matches.
-    ///
-    /// Those that the client sent are removed even without routes, since a manifest that was not imported may lack them.
-    pub(super) fn set_headers<B>(
-        routes: Option<&Self>,
-        source: &Source,
-        request: &mut Request<B>,
-    ) -> bool {
-        let headers = request.headers_mut();
-        for name in headers.keys().filter(|name| is_reserved(name)).cloned().collect::<Vec<_>>() {
-            headers.remove(name);
-        }
-        let Some(Self(routes)) = routes else { return true };
+    /// Sets the headers on `request`, and removes every other `spin-*` header. Returns whether a route matches.
+    pub(super) fn set_headers<B>(&self, source: &Source, request: &mut Request<B>) -> bool {
         let uri = request.uri().clone();
         // Another component that asks for this one by name bypasses the routes.
         let found = match (source, uri.host().and_then(internal_host_name)) {
             (Source::Component(_), Some(_)) => matched("/...", uri.path()),
-            _ => routes.iter().find_map(|route| matched(route, uri.path())),
+            _ => self.0.iter().find_map(|route| matched(route, uri.path())),
         };
         let Some(matched) = found else {
             return false;
         };
         let headers = request.headers_mut();
+        let sent = headers.keys().filter(|name| name.as_str().starts_with("spin-"));
+        for name in sent.cloned().collect::<Vec<_>>() {
+            headers.remove(name);
+        }
         let client = client_address(source, headers);
         let mut set = |name: &str, value: &str| {
             if let (Ok(name), Ok(value)) =
@@ -89,11 +71,6 @@ impl SpinRoutes {
     }
 }
 
-fn is_reserved(name: &HeaderName) -> bool {
-    let name = name.as_str().strip_prefix("spin-");
-    name.is_some_and(|name| NAMES.contains(&name) || name.starts_with("path-match-"))
-}
-
 /// The peer of the gateway's connection, whose port is not known here. A request from within the app has none, as in Spin.
 fn client_address(source: &Source, headers: &HeaderMap) -> SocketAddr {
     // The gateway writes the last address. Those before it come from a proxy, which may have taken them from the client.
@@ -114,7 +91,7 @@ mod tests {
     use super::*;
 
     fn forged(url: &str) -> Request<()> {
-        let names = NAMES.into_iter().chain(["path-match-role"]);
+        let names = ["client-addr", "path-info", "path-match-role", "unknown"].into_iter();
         let request = Request::get(url).header("x-forwarded-for", "10.0.0.1, 2001:db8::7");
         let with =
             |request: http::request::Builder, name| request.header(format!("spin-{name}"), "x");
@@ -123,8 +100,8 @@ mod tests {
 
     fn told(routes: &str, url: &str) -> Option<BTreeMap<String, String>> {
         let config = BTreeMap::from([(ConfigName::SPIN_ROUTES.to_owned(), routes.to_owned())]);
-        let (routes, mut request) = (SpinRoutes::of(&config), forged(url));
-        SpinRoutes::set_headers(routes.as_ref(), &Source::Gateway, &mut request).then(|| {
+        let (routes, mut request) = (SpinRoutes::of(&config).unwrap(), forged(url));
+        routes.set_headers(&Source::Gateway, &mut request).then(|| {
             let all = request.headers().iter();
             all.map(|(name, value)| (name.to_string(), value.to_str().unwrap().into())).collect()
         })
@@ -147,13 +124,6 @@ mod tests {
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(told("/carts/:cart_id/...", url), Some(expected.into()));
         assert!(SpinRoutes::of(&BTreeMap::new()).is_none());
-    }
-
-    #[test]
-    fn a_client_forges_no_header_of_a_component_without_routes() {
-        let mut request = forged("http://a/");
-        assert!(SpinRoutes::set_headers(None, &Source::Gateway, &mut request));
-        assert_eq!(Vec::from_iter(request.headers().keys()), ["x-forwarded-for"]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wattle_contracts::call::{CallError, ErrorKind};
 
-use super::{Begun, Head, SpinRoutes};
+use super::{Begun, Head};
 use crate::actor::{Actor, Shared};
 use crate::host_services::CallContext;
 use crate::http_body::HttpBody;
@@ -28,7 +28,7 @@ impl Actor {
         mut request: Request<HttpBody>,
         most: usize,
     ) -> Result<Response<Bytes>, CallError> {
-        if !SpinRoutes::set_headers(self.spin_routes.as_ref(), &context.source, &mut request) {
+        if !self.route_as_spin(&context, &mut request) {
             let mut response = Response::new(Bytes::new());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return Ok(response);

@@ -1,8 +1,10 @@
 """A gRPC client and server of the service `test.Probe`, whose messages are plain bytes."""
 
 import contextlib
+import itertools
 import queue
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -93,10 +95,35 @@ def pause(address: str, upstream: str, seconds: str) -> None:
     print(replies, stream.code().name)
 
 
+def hold(address: str) -> None:
+    """Sends one message and then nothing. Prints the reply at once, and the status when the call ends."""
+    requests: queue.Queue[bytes] = queue.Queue()
+    requests.put(b"1")
+    channel = grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+    stream = channel.stream_stream("/test.Probe/Echo")(iter(requests.get, b""))
+    with contextlib.suppress(grpc.RpcError):
+        for reply in stream:
+            print(int(reply), flush=True)
+    print(stream.code().name, flush=True)
+    requests.put(b"")
+
+
+def stall(address: str) -> None:
+    """Sends messages until it is killed, and reads no reply but the first, whose size it prints."""
+    channel = grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0), ("grpc.http2.bdp_probe", 0)])
+    stream = channel.stream_stream("/test.Probe/Echo")(itertools.repeat(bytes(65536)))
+    print(len(next(stream)), flush=True)
+    threading.Event().wait()
+
+
 if __name__ == "__main__":
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
     elif sys.argv[1] == "pause":
         pause(*sys.argv[2:])
+    elif sys.argv[1] == "hold":
+        hold(*sys.argv[2:])
+    elif sys.argv[1] == "stall":
+        stall(*sys.argv[2:])
     else:
         call(*sys.argv[2:])
