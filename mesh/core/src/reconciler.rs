@@ -167,6 +167,7 @@ impl Reconciler {
                     out.push(ReconcileAction::Passed { id: id.clone(), update: update.into() });
                 }
                 let is_update = request.update().is_some();
+                self.services.handle_replaced(now, &id);
                 let status = self.services.handle_served(&id, &request.spec, is_update);
                 out.push(ReconcileAction::Serve { id: id.clone(), spec: request.spec });
                 out.extend(status.map(|status| ReconcileAction::SetStatus(id, status)));
@@ -187,15 +188,19 @@ impl Reconciler {
     }
 
     /// Handles the end of a [`ReconcileAction::RunService`] that the driver has not stopped. Any end is a failure. If
-    /// it repeats, the replica is stopped, and retried like a failed start.
+    /// it repeats, the replica is stopped, and retried like a failed start. `lost` is the part of the run that went into
+    /// failed connection attempts, or into the spinning that ended it.
     pub fn handle_service_ended(
         &mut self,
         now: Time,
         desired: &DesiredState,
         id: ComponentId,
         why: String,
+        lost: Duration,
     ) -> Vec<ReconcileAction> {
-        let Some(service) = self.services.handle_ended(now, &id, why) else { return Vec::new() };
+        let Some(service) = self.services.handle_ended(now, &id, why, lost) else {
+            return Vec::new();
+        };
         let (digest, why) = (service.spec.digest, service.failure());
         let mut out =
             vec![ReconcileAction::ReportFailure { id: id.clone(), digest, why: why.clone() }];
@@ -289,7 +294,9 @@ impl Reconciler {
         let mut assignments = self.assignments.update(now, nodes.me(), desired, &candidates, state);
         let may_run = |id: &ComponentId| matches!(desired.target(id), Ok(Target::Component(spec)) if carries(&spec.on));
         let pinned = desired.updates().flat_map(|update| update.pinned()).filter(may_run);
+        let pinned = pinned.filter(|id| !services::has_left_pilots(inputs, id));
         assignments.extend(pinned.map(|id| (id, Assignment::Run)));
+        assignments.retain(|id, _| !services::is_superseded(inputs, id));
         assignments.retain(|id, _| !desired.is_stopped_by_closing(id));
         // The node's label has changed. The instance of its former site must not serve the new one for a moment.
         let has_moved = |spec: &ComponentSpec| spec.per.is_some() && !carries(&spec.on);

@@ -46,6 +46,8 @@ pub struct NodeState {
     reschedule: Notify,
     /// Cancelled when the node begins to stop.
     stopping: CancellationToken,
+    /// Cancelled when the node has finished its own work, and is about to leave the mesh.
+    leaving: CancellationToken,
     /// Counts the work that an upgrade must not interrupt.
     restart_holds: TaskTracker,
     parcels: Parcels,
@@ -66,6 +68,7 @@ impl NodeState {
             messenger: OnceLock::new(),
             reschedule: Notify::new(),
             stopping: CancellationToken::new(),
+            leaving: CancellationToken::new(),
             restart_holds: TaskTracker::new(),
             parcels: Parcels::default(),
             holds,
@@ -291,6 +294,11 @@ impl NodeState {
     /// Cancelled when the node begins to stop, which ends open-ended streams.
     pub fn stopping(&self) -> &CancellationToken {
         &self.stopping
+    }
+
+    /// Cancelled when the node is about to leave the mesh, which ends its services. No other node takes them over before.
+    pub fn leaving(&self) -> &CancellationToken {
+        &self.leaving
     }
 
     /// The work that keeps an upgrade from restarting this node. Each token of it counts until it is dropped.

@@ -37,7 +37,7 @@ use wattle_node_base::updates::Updates;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::KnownDamage;
 
-use self::services::ServiceThreads;
+use self::services::{EndedRun, ServiceThreads};
 pub(crate) use self::start::Starter;
 use self::start::{Start, StartError, Started};
 pub(crate) use self::start_checks::StartChecker;
@@ -97,8 +97,8 @@ pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
                     scheduler.started(started);
                     break;
                 }
-                Some((id, why)) = scheduler.services.next_end() => {
-                    scheduler.service_ended(id, why);
+                Some((id, end)) = scheduler.services.next_end() => {
+                    scheduler.service_ended(id, end);
                     break;
                 }
                 _ = load.tick() => scheduler.announce_load(),
@@ -258,9 +258,9 @@ impl Scheduler {
         self.perform(actions, started);
     }
 
-    fn service_ended(&mut self, id: ComponentId, why: String) {
+    fn service_ended(&mut self, id: ComponentId, end: EndedRun) {
         let (now, desired) = (self.state.now(), self.state.desired());
-        let actions = self.reconciler.handle_service_ended(now, &desired, id, why);
+        let actions = self.reconciler.handle_service_ended(now, &desired, id, end.why, end.lost);
         self.perform(actions, None);
     }
 

@@ -54,6 +54,11 @@ impl ServiceConnections {
     pub fn check(&self) -> Result<(), ServiceEnd> {
         self.0.revoked_peer().map_or(Ok(()), |peer| Err(ServiceEnd::Revoked(peer)))
     }
+
+    /// The real time that the service has spent in failed connection attempts, and in the spinning that ended it.
+    pub fn lost_time(&self) -> Duration {
+        self.0.lost.total()
+    }
 }
 
 impl Actor {
@@ -74,6 +79,7 @@ impl Actor {
         let export = self.program()?;
         let context = CallContext::untimed(Source::Gateway);
         let mut seat = self.instances.seat_for_one(&self.shared, context)?;
+        let lost = sockets.lost.clone();
         seat.state_mut()?.run_as_service(sockets);
         let engine = self.component.engine();
         if engine.is_deterministic() {
@@ -86,6 +92,7 @@ impl Actor {
         let mut status =
             pin!(run_program(&mut seat, &self.instances, (export.index, &export.name)));
         let (limit, mut computed) = (self.shared.limits.time, Duration::ZERO);
+        let mut computes_since = None;
         poll_fn(|context| {
             // Only while it computes, so that a node whose services wait stays idle.
             let (_ticking, begun) = (engine.tick_on(), Instant::now());
@@ -93,8 +100,19 @@ impl Actor {
                 return Poll::Ready(status.map(ServiceEnd::Exited));
             }
             let has_waited = !was_preempted.swap(false, Ordering::Relaxed);
-            computed = if has_waited { Duration::ZERO } else { computed + begun.elapsed() };
-            if computed >= limit { Poll::Ready(Ok(ServiceEnd::Spun(limit))) } else { Poll::Pending }
+            if has_waited {
+                (computed, computes_since) = (Duration::ZERO, None);
+                return Poll::Pending;
+            }
+
+            let since = *computes_since.get_or_insert(begun);
+            computed += begun.elapsed();
+            if computed < limit {
+                return Poll::Pending;
+            }
+            // With the pauses of the throttle, which can make this far longer than the limit.
+            lost.add(since, Instant::now());
+            Poll::Ready(Ok(ServiceEnd::Spun(limit)))
         })
         .await
     }

@@ -1,5 +1,6 @@
 //! The sockets of an instance, behind the node's [`Network`].
 
+mod lost_time;
 pub(crate) mod simulated;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -7,11 +8,13 @@ use std::fmt::Display;
 use std::future::ready;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Instant;
 
 use wasmtime_wasi::sockets::SocketAddrUse;
 use wattle_contracts::record::SocketProtocol;
 use wattle_runtime_wasi::sockets::{Lookup, Permission, SocketGuard, SocketHost};
 
+use self::lost_time::LostTime;
 use crate::host_services::{
     LogLevel, LookupError, Network, PeerAccess, SocketPermit, SocketRefusal,
 };
@@ -25,14 +28,18 @@ const MAX_NAME: usize = 253;
 /// The sockets of one instance.
 pub(crate) struct InstanceSockets {
     network: Arc<dyn Network>,
-    /// The TCP sockets by their index in the resource table.
-    by_handle: BTreeMap<u32, Weak<dyn SocketGuard>>,
+    /// The TCP sockets by their index in the resource table, each with the time of its creation.
+    by_handle: BTreeMap<u32, (Weak<dyn SocketGuard>, Instant)>,
 }
 
 /// The sockets of one instance, including those that only their streams keep open. A clone can check them while the
 /// instance runs.
 #[derive(Clone, Default)]
-pub(crate) struct OpenSockets(Arc<Mutex<Vec<Weak<NetworkGuard>>>>);
+pub(crate) struct OpenSockets {
+    guards: Arc<Mutex<Vec<Weak<NetworkGuard>>>>,
+    /// The time spent in failed connection attempts.
+    pub(crate) lost: LostTime,
+}
 
 /// The address check of one socket.
 struct NetworkGuard {
@@ -102,7 +109,7 @@ impl OpenSockets {
     }
 
     fn guards(&self) -> MutexGuard<'_, Vec<Weak<NetworkGuard>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.guards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -153,16 +160,21 @@ impl SocketHost for State {
 
     fn track_tcp(&mut self, handle: u32, guard: &Arc<dyn SocketGuard>) {
         if let Some(sockets) = &mut self.network {
-            sockets.by_handle.insert(handle, Arc::downgrade(guard));
+            sockets.by_handle.insert(handle, (Arc::downgrade(guard), Instant::now()));
         }
     }
 
     fn tcp_guard(&self, handle: u32) -> Option<Arc<dyn SocketGuard>> {
-        self.network.as_ref()?.by_handle.get(&handle)?.upgrade()
+        self.network.as_ref()?.by_handle.get(&handle)?.0.upgrade()
     }
 
     /// Reports a failure to connect as an outage, if the app lists that peer.
     fn note_unreachable(&self, handle: u32, why: &dyn Display) {
+        if let (Some(sockets), Some(open)) = (&self.network, &self.open_sockets)
+            && let Some((_, created)) = sockets.by_handle.get(&handle)
+        {
+            open.lost.add(*created, Instant::now());
+        }
         if let Some(guard) = self.tcp_guard(handle)
             && let Some((peer, PeerAccess::Listed)) = guard.tcp_peer()
         {

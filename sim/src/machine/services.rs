@@ -1,5 +1,7 @@
 //! Runs the long calls of real services when the reconciler says so. A stub's service never ends.
 
+use std::time::Duration;
+
 use wattle_contracts::call::{CallError, Source};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LimitSpec;
@@ -15,7 +17,7 @@ impl Machine {
     /// Executes the part of `action` that concerns a service.
     pub(super) fn perform_service_action(&mut self, action: &ReconcileAction, cx: &mut Cx<'_>) {
         match action {
-            ReconcileAction::RunService(id) if !self.is_stopping() => self.run_service(id, cx),
+            ReconcileAction::RunService(id) if !self.is_draining() => self.run_service(id, cx),
             ReconcileAction::Serve { id, .. }
             | ReconcileAction::Stop(id)
             | ReconcileAction::Forbid { id, .. } => self.stop_service(id, cx),
@@ -43,7 +45,7 @@ impl Machine {
         }
     }
 
-    /// Stops all services, as a node does when it begins to drain.
+    /// Stops all services, as a node does when it is about to leave the mesh.
     pub(super) fn stop_services(&mut self, cx: &mut Cx<'_>) {
         while let Some(id) = self.scheduler.services.keys().next().cloned() {
             self.stop_service(&id, cx);
@@ -60,7 +62,9 @@ impl Machine {
         let ended = self.scheduler.services.extract_if(.., |_, own| *own == number).next();
         let (Some((id, _)), Err(error)) = (ended, result) else { return };
         let reconciler = &mut self.scheduler.reconciler;
-        let actions = reconciler.handle_service_ended(cx.now, &self.desired, id, error.message);
+        // The runtime measures lost time by the real clock.
+        let (why, lost) = (error.message, Duration::ZERO);
+        let actions = reconciler.handle_service_ended(cx.now, &self.desired, id, why, lost);
         self.perform_reconcile_actions(actions, cx);
         self.changed = true;
     }

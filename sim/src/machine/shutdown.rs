@@ -46,7 +46,6 @@ impl Machine {
                 self.shutdown = Some(Shutdown { begun, stage, restarts: false });
                 cx.wake(begun, Wake::Shutdown);
                 self.stop_groups(cx);
-                self.stop_services(cx);
             }
         }
     }
@@ -82,6 +81,7 @@ impl Machine {
                     || !self.timers.is_idle()
                     || (self.can_hand_over() && elapsed < handover_timeout(DRAIN_TIMEOUT));
                 if !is_busy || elapsed >= local_work_timeout(DRAIN_TIMEOUT) {
+                    self.stop_services(cx);
                     self.node.stop_dialling();
                     let trips = self.node.everybody().filter_map(|id| self.node.round_trip(id));
                     (shutdown.stage, next) = (ShutdownStage::Calls(Drain::new(trips)), cx.now);

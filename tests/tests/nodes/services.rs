@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
@@ -12,7 +12,12 @@ use wattle_tests::{TestMesh, TestNode};
 const POLLER: &str = "plant/poller";
 const ECHO: &str = "example:stores/script@0.1.0#run";
 
+/// Number of polls of a connection, after a later one was accepted, that prove an overlap. A client waits for each
+/// response, so one that was stopped in time has at most one poll unread, and one that it was about to send.
+const OVERLAPPING_POLLS: usize = 3;
+
 /// A TCP server that answers each line with one byte.
+#[derive(Clone)]
 struct Device {
     address: String,
     connections: Arc<Mutex<Vec<Connection>>>,
@@ -25,6 +30,8 @@ struct Connection {
     /// The line that the client sends.
     name: String,
     polls: usize,
+    /// The polls since a later connection was accepted.
+    late_polls: usize,
     is_closed: bool,
 }
 
@@ -32,33 +39,40 @@ impl Device {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let connections = Arc::<Mutex<Vec<Connection>>>::default();
-        let unwelcome = Arc::<OnceLock<String>>::default();
-        let (all, refused) = (Arc::clone(&connections), Arc::clone(&unwelcome));
-        // One connection at a time, so a client that overlaps with its predecessor gets no answer.
+        let device = Self { address, connections: Arc::default(), unwelcome: Arc::default() };
+        let server = device.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                all.lock().unwrap().push(Connection::default());
-                let (input, mut output) = stream.into_split();
-                let mut lines = BufReader::new(input).lines();
-                while let Ok(Some(name)) = lines.next_line().await {
-                    if refused.get() == Some(&name) || output.write_all(b"1").await.is_err() {
-                        break;
-                    }
-                    let mut all = all.lock().unwrap();
-                    let current = all.last_mut().unwrap();
-                    (current.name, current.polls) = (name, current.polls + 1);
-                }
-                all.lock().unwrap().last_mut().unwrap().is_closed = true;
+                let mut all = server.connections.lock().unwrap();
+                tokio::spawn(server.clone().serve(all.len(), stream));
+                all.push(Connection::default());
             }
         });
-        Self { address, connections, unwelcome }
+        device
     }
 
-    /// Waits until its latest connection is as `wanted`, and returns the number of all connections.
+    async fn serve(self, number: usize, stream: TcpStream) {
+        let (input, mut output) = stream.into_split();
+        let mut lines = BufReader::new(input).lines();
+        while let Ok(Some(name)) = lines.next_line().await {
+            if self.unwelcome.get() == Some(&name) || output.write_all(b"1").await.is_err() {
+                break;
+            }
+            let mut all = self.connections.lock().unwrap();
+            let is_late = number + 1 < all.len();
+            let own = &mut all[number];
+            (own.name, own.polls) = (name, own.polls + 1);
+            own.late_polls += usize::from(is_late);
+        }
+        self.connections.lock().unwrap()[number].is_closed = true;
+    }
+
+    /// Waits until its latest connection is as `wanted`, and returns the number of all connections. Panics if two
+    /// clients have overlapped.
     async fn sees(&self, what: &str, wanted: impl Fn(&Connection) -> bool) -> usize {
         eventually(what, 2 * PATIENCE, async || {
             let all = self.connections.lock().unwrap().clone();
+            assert!(all.iter().all(|one| one.late_polls < OVERLAPPING_POLLS), "overlap: {all:?}");
             holds(all.last().is_some_and(&wanted), &all).map(|()| all.len())
         })
         .await
@@ -66,6 +80,11 @@ impl Device {
 
     async fn is_polled_by(&self, name: &str) -> usize {
         self.sees(name, |last| last.name == name && !last.is_closed).await
+    }
+
+    /// Waits until `name` has polled for long enough to show an overlap.
+    async fn is_left_to(&self, name: &str) -> usize {
+        self.sees(name, |last| last.name == name && !last.is_closed && last.polls >= 10).await
     }
 
     /// An app whose service sends `name`, which is a TOML value.
@@ -174,6 +193,87 @@ async fn a_service_leaves_a_node_that_dies_and_one_on_which_it_keeps_failing() {
     device.unwelcome.set(a.name().into()).unwrap();
     device.is_polled_by(b.name()).await;
     shows(&b, &["app", "ls"], "times in a row: it exited with status 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_that_moves_a_service_stops_the_previous_version_until_it_is_rolled_back() {
+    let (mesh, device) = (TestMesh::new().await, Device::start().await);
+    let (a, b) = tokio::join!(mesh.node("a").start(), mesh.node("b").start());
+    meet(&[&a, &b], PATIENCE).await;
+    let version = |name, node| device.client(name).on("component.poller", node);
+    a.apply(&version("\"one\"", "a").write(&mesh, "1.toml").await).await.ok();
+    device.is_left_to("one").await;
+
+    a.apply(&version("\"two\"", "b").write(&mesh, "2.toml").await).await.ok();
+    assert_eq!(device.is_left_to("two").await, 2);
+
+    device.unwelcome.set("three".into()).unwrap();
+    let fails = version("\"three\"", "a").and("[update]\nhealthy_after = \"10s\"\n");
+    let error = a.apply(&fails.write(&mesh, "3.toml").await).await.refused();
+    assert!(error.contains("rolled back"), "{error}");
+    device.is_left_to("two").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pilot_runs_a_service_in_place_of_its_node_and_hands_it_back() {
+    let (mesh, device) = (TestMesh::new().await, Device::start().await);
+    let start = |name| mesh.node(name).label("says", name).start();
+    let (a, b) = tokio::join!(start("a"), start("b"));
+    meet(&[&a, &b], PATIENCE).await;
+    let app = || device.client("{ from_label = \"says\" }");
+    a.apply(&app().write(&mesh, "1.toml").await).await.ok();
+    let before = device.sees("a settled service", |last| last.polls >= 10).await;
+    let placed = device.connections.lock().unwrap().last().unwrap().name.clone();
+    let pilot = if placed == "a" { "b" } else { "a" };
+
+    let next = with_keys(app(), "limits = { time = \"7s\" }")
+        .and(&format!("[update]\nfirst = {{ says = \"{pilot}\" }}\n"));
+    a.apply(&next.write(&mesh, "2.toml").await).await.ok();
+    device.is_left_to(&placed).await;
+    assert_eq!(device.connections.lock().unwrap()[before].name, pilot);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_is_restarted_without_a_failure_when_it_loses_an_http_link() {
+    let (mesh, device) = (TestMesh::new().await, Device::start().await);
+    let node = mesh.node("a").start().await;
+    let web =
+        "[provider.web]\ncontract = \"wasi:http/outgoing-handler\"\nhosts = [\"feed.example\"]\n";
+    node.apply(&device.client("\"one\"").and(web).write(&mesh, "plant.toml").await).await.ok();
+    // The guest does not import it, which makes no difference to the restart.
+    let http = "wasi:http/outgoing-handler";
+    node.verb(["app", "link", "put", POLLER, http, "plant/web", "--allow-unknown"]).await.ok();
+    let polls = device.connections.lock().unwrap().last().map_or(0, |last| last.polls);
+    assert_eq!(device.sees("further polls", |last| last.polls > polls + 10).await, 1);
+
+    node.verb(["app", "link", "rm", POLLER, http]).await.ok();
+    shows(&node, &["logs", POLLER], "its HTTP links have changed").await;
+    eventually("a second connection", PATIENCE, async || {
+        let all = device.connections.lock().unwrap().clone();
+        holds(all.len() == 2 && all[0].is_closed, all)
+    })
+    .await;
+    assert!(node.audit("component-failed").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_runs_while_its_node_finishes_a_request_before_it_stops() {
+    let (mesh, device) = (TestMesh::new().await, Device::start().await);
+    let mut node = mesh.node("a").http().start().await;
+    node.apply(&ManifestText::streamer().write(&mesh, "streamer.toml").await).await.ok();
+    node.apply(&device.client("\"one\"").write(&mesh, "plant.toml").await).await.ok();
+    device.is_polled_by("one").await;
+    let mut request = TcpStream::connect(node.http().await).await.unwrap();
+    let all_but_one_byte = b"POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\nx";
+    request.write_all(all_but_one_byte).await.unwrap();
+    request.readable().await.unwrap();
+
+    node.process().terminate();
+    node.has_logged("draining calls in flight").await;
+    let polls = device.connections.lock().unwrap().last().unwrap().polls;
+    assert_eq!(device.sees("polls during the drain", |last| last.polls > polls + 5).await, 1);
+    request.write_all(b"x").await.unwrap();
+    assert!(node.end(PATIENCE).await.success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,11 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::ComponentSpec;
 
 use super::updates::has_joined;
 use super::{FIRST_RETRY_DELAY, ReconcileAction, ReconcileInputs, ReplicaStatus, ReplicaTable};
+use crate::desired_state::{AppUpdate, Target};
+use crate::routing::carries;
 use crate::time::Time;
 
 /// Minimum time for which a service must run before its status is running.
@@ -20,6 +22,9 @@ const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 
 /// Time after which a running service's earlier ends are forgotten.
 const STABLE_TIME: Duration = Duration::from_secs(60);
+
+/// Maximum time by which a slow failure prolongs the proof of the next run.
+const MAX_LOST_TIME: Duration = Duration::from_secs(5 * 60);
 
 /// Number of ends in a row after which the replica is stopped, so that another node takes over.
 const MAX_ENDS_IN_PLACE: u32 = 3;
@@ -46,6 +51,8 @@ pub(super) struct Service {
     ends: u32,
     /// The reason for the last of them.
     why: String,
+    /// The time that the last run has lost, unless it was stable. The next one may fail as slowly.
+    lost: Duration,
     /// The time at which the next step changes something.
     due: Option<Time>,
 }
@@ -72,12 +79,20 @@ impl Services {
             return None;
         }
 
-        let (ends, why) = earlier.map(|earlier| (earlier.ends, earlier.why)).unwrap_or_default();
+        let (ends, why, lost) =
+            earlier.map(|earlier| (earlier.ends, earlier.why, earlier.lost)).unwrap_or_default();
         let service =
-            Service { spec: spec.clone(), phase: Phase::Ready(None), ends, why, due: None };
+            Service { spec: spec.clone(), phase: Phase::Ready(None), ends, why, lost, due: None };
         let status = service.unproven_status();
         self.0.insert(id.clone(), service);
         Some(status)
+    }
+
+    /// Notes that the run of `id`, if there is one, is stopped for a new instance.
+    pub(super) fn handle_replaced(&mut self, now: Time, id: &ComponentId) {
+        if let Some(service) = self.0.get_mut(id) {
+            service.end(now, Duration::ZERO);
+        }
     }
 
     /// Counts an end, and returns the service if it was running.
@@ -86,9 +101,10 @@ impl Services {
         now: Time,
         id: &ComponentId,
         why: String,
+        lost: Duration,
     ) -> Option<&Service> {
         let service = self.0.get_mut(id).filter(|one| matches!(one.phase, Phase::Running(_)))?;
-        service.end(now);
+        service.end(now, lost);
         service.ends = service.ends.saturating_add(1);
         service.why = why;
         Some(service)
@@ -121,7 +137,7 @@ impl Services {
         self.0.retain(|id, service| {
             service.due = None;
             if !replicas.serving.contains_key(id) {
-                let ended = service.end(now);
+                let ended = service.end(now, Duration::ZERO);
                 return service.ends > 0 && now.since(ended) < MEMORY;
             }
 
@@ -190,31 +206,92 @@ impl Service {
     /// The time from which it counts as running. The wait grows with the delay, so that a crash loop never looks healthy.
     fn proven_at(&self) -> Option<Time> {
         let Phase::Running(since) = self.phase else { return None };
-        Some(since.plus(self.restart_delay().saturating_mul(2).max(SERVICE_START_TIME)))
+        let wait = self.restart_delay().saturating_mul(2).max(SERVICE_START_TIME);
+        Some(since.plus(self.lost).plus(wait))
     }
 
     fn unproven_status(&self) -> ReplicaStatus {
         if self.ends == 0 { ReplicaStatus::Starting } else { ReplicaStatus::Failed(self.failure()) }
     }
 
-    /// Notes that it no longer runs, and returns since when.
-    fn end(&mut self, now: Time) -> Time {
+    /// Notes that it no longer runs, and returns since when. The time that it has `lost` does not make a run stable.
+    fn end(&mut self, now: Time, lost: Duration) -> Time {
         match self.phase {
             Phase::Ended(at) => return at,
-            Phase::Running(since) if now.since(since) >= STABLE_TIME => self.ends = 0,
-            Phase::Running(_) | Phase::Ready(_) => {}
+            Phase::Running(since) if now.since(since).saturating_sub(lost) >= STABLE_TIME => {
+                (self.ends, self.lost) = (0, Duration::ZERO);
+            }
+            Phase::Running(_) => self.lost = lost.min(MAX_LOST_TIME),
+            Phase::Ready(_) => {}
         }
         self.phase = Phase::Ended(now);
         now
     }
 }
 
-/// Whether other nodes run all the replicas that `id` should have, at this node's site if it has one for each.
+/// Whether `id` is a service that stays at its previous version here, and the new one runs elsewhere in its place.
+/// Other components keep both versions until the new one is healthy.
+pub(super) fn is_superseded(inputs: &ReconcileInputs<'_>, id: &ComponentId) -> bool {
+    let Some((spec, update)) = on_trial(inputs, id) else { return false };
+    if update.takes(&id.name) {
+        return false;
+    }
+
+    let (new, previous): (Vec<_>, Vec<_>) =
+        others(inputs, id, spec).partition(|node| runs_new_version(inputs, id, *node));
+    // An order among the previous replicas, or each would stop for the others.
+    let serves = inputs.replicas.serving.contains_key(id);
+    let staying = previous.iter().filter(|node| !serves || **node < inputs.nodes.me()).count();
+    !new.is_empty() && new.len() + staying >= replica_count(spec)
+}
+
+/// Whether `id` is a service whose new version has reached a node that is no pilot. The placement alone decides from
+/// then on, or a pilot's replica would be one too many.
+pub(super) fn has_left_pilots(inputs: &ReconcileInputs<'_>, id: &ComponentId) -> bool {
+    let Some((spec, update)) = on_trial(inputs, id) else { return false };
+    let selectors = || update.update().into_iter().flat_map(|one| [&one.only, &one.pilots]);
+    let is_pilot = |node| {
+        inputs.nodes.get(node).is_some_and(|node| {
+            selectors().any(|selector| !selector.is_empty() && carries(node.labels, selector))
+        })
+    };
+    others(inputs, id, spec).any(|node| runs_new_version(inputs, id, node) && !is_pilot(node))
+}
+
+/// The version in force and the update of `id`, if it is a service on trial.
+fn on_trial<'a>(
+    inputs: &ReconcileInputs<'a>,
+    id: &ComponentId,
+) -> Option<(&'a ComponentSpec, &'a AppUpdate)> {
+    let desired = inputs.desired;
+    let update = desired.update(&id.app).filter(|_| desired.is_on_trial(id))?;
+    let Ok(Target::Component(spec)) = desired.target(id) else { return None };
+    spec.service.then_some((spec, update))
+}
+
+fn runs_new_version(inputs: &ReconcileInputs<'_>, id: &ComponentId, node: NodeId) -> bool {
+    let announced = inputs.nodes.get(node).and_then(|node| node.runs.components.get(id));
+    announced.is_some() && announced == inputs.desired.wanted_declaration(id).as_ref()
+}
+
+/// Whether other nodes run all the replicas that `id` should have.
 fn is_covered(inputs: &ReconcileInputs<'_>, id: &ComponentId, spec: &ComponentSpec) -> bool {
+    others(inputs, id, spec).count() >= replica_count(spec)
+}
+
+/// The other nodes that run `id`, at this node's site if it has replicas for each.
+fn others(
+    inputs: &ReconcileInputs<'_>,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> impl Iterator<Item = NodeId> {
     let nodes = inputs.nodes;
-    let site = |node| nodes.get(node)?.labels.get(spec.per.as_ref()?);
-    let others = nodes.ids().filter(|node| {
+    let site = move |node| nodes.get(node)?.labels.get(spec.per.as_ref()?);
+    nodes.ids().filter(move |node| {
         *node != nodes.me() && nodes.runs(*node, id) && site(*node) == site(nodes.me())
-    });
-    others.count() >= usize::try_from(spec.replicas).unwrap_or(usize::MAX).max(1)
+    })
+}
+
+fn replica_count(spec: &ComponentSpec) -> usize {
+    usize::try_from(spec.replicas).unwrap_or(usize::MAX).max(1)
 }

@@ -62,6 +62,8 @@ struct TestNode {
     runs: Runs,
     /// The version that may not run here.
     refused: Option<Digest>,
+    /// Whether its replica was started with node values that have been replaced since.
+    has_replaced_values: bool,
 }
 
 /// Nodes that see each other's announcements at once.
@@ -107,7 +109,7 @@ impl TestMesh {
             replicas: &node.replicas,
             carries: &|_| true,
             is_called: &|_| false,
-            has_replaced_values: &|_| false,
+            has_replaced_values: &|_| node.has_replaced_values,
             refusal: &|_, spec| (node.refused == Some(spec.digest)).then(|| "revoked".into()),
             is_only_member: &|| self.nodes.len() == 1,
         };

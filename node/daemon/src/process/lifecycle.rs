@@ -328,6 +328,7 @@ async fn serve(
         }
         () = signals.interrupted() => tracing::warn!("second interrupt: stopping without draining"),
     }
+    node.state.leaving().cancel();
     mesh.leave(rest()).await;
     node.providers.stop_processes(rest()).await;
     stop.cancel();

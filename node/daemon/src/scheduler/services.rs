@@ -3,11 +3,13 @@
 //! Only the polling happens there. The tasks, timers and sockets of its host calls belong to the worker pool, since some
 //! of them outlive the service, such as the connections of a provider.
 
+mod http_grants;
 mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -17,8 +19,9 @@ use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::error_texts::see_log;
 use wattle_node_base::state::NodeState;
-use wattle_runtime::{Actor, HostServices as _, LogLevel, Service, ServiceEnd};
+use wattle_runtime::{Actor, HostServices as _, LogLevel, Service, ServiceConnections, ServiceEnd};
 
+use self::http_grants::HttpGrants;
 use self::throttle::Throttle;
 use crate::calls::NodeHostServices;
 
@@ -27,8 +30,16 @@ pub(super) struct ServiceThreads {
     host: ServiceHost,
     /// The latest thread of each service. A stopped one stays until it has finished, for its successor to wait for.
     threads: BTreeMap<ComponentId, ServiceThread>,
-    /// For each thread: its service, its stop signal, and the reason for its end.
-    ends: JoinSet<(ComponentId, CancellationToken, String)>,
+    /// For each thread: its service, its stop signal, and its end.
+    ends: JoinSet<(ComponentId, CancellationToken, EndedRun)>,
+}
+
+/// The report on a service that has ended by itself.
+pub(super) struct EndedRun {
+    /// The reason, for this node's reports.
+    pub(super) why: String,
+    /// The part of the run that does not count as stable.
+    pub(super) lost: Duration,
 }
 
 struct ServiceThread {
@@ -51,29 +62,30 @@ impl ServiceThreads {
         Self { host, threads: BTreeMap::new(), ends: JoinSet::new() }
     }
 
-    /// Begins the service of `actor`, once its predecessor has closed its sockets. It runs until the node begins to stop.
+    /// Begins the service of `actor`, once its predecessor has closed its sockets. It runs until the node leaves the mesh.
     pub(super) fn run(&mut self, actor: Arc<Actor>) {
         let id = actor.id().clone();
         self.stop(&id);
         let previous = self.threads.remove(&id);
-        let (host, stop) = (self.host.clone(), self.host.state.stopping().child_token());
+        let (host, stop) = (self.host.clone(), self.host.state.leaving().child_token());
         let (stopped, (ended, end)) = (stop.clone(), oneshot::channel());
         let spawned = thread::Builder::new().name("service".into()).spawn(move || {
             // Its panic has been reported as its end.
             let _ = previous.map(|previous| previous.handle.join());
-            if let Some(why) = host.work.block_on(stopped.run_until_cancelled(host.run(actor))) {
-                let _ = ended.send(why);
+            if let Some(run) = host.work.block_on(stopped.run_until_cancelled(host.run(actor))) {
+                let _ = ended.send(run);
             }
         });
 
-        let lost = match spawned {
+        let why = match spawned {
             Ok(handle) => {
                 self.threads.insert(id.clone(), ServiceThread { stop: stop.clone(), handle });
                 "internal error on this node: its thread has panicked".into()
             }
             Err(error) => format!("this node can't start a thread for it: {error}"),
         };
-        self.ends.spawn(async move { (id, stop, end.await.unwrap_or(lost)) });
+        let broken = EndedRun { why, lost: Duration::ZERO };
+        self.ends.spawn(async move { (id, stop, end.await.unwrap_or(broken)) });
     }
 
     /// Stops the service of `id`, if it runs. That is not reported as an end.
@@ -94,13 +106,13 @@ impl ServiceThreads {
         });
     }
 
-    /// The next service that has ended by itself, with the reason; `None` if none runs. Cancel safe.
-    pub(super) async fn next_end(&mut self) -> Option<(ComponentId, String)> {
+    /// The next service that has ended by itself; `None` if none runs. Cancel safe.
+    pub(super) async fn next_end(&mut self) -> Option<(ComponentId, EndedRun)> {
         loop {
-            if let Ok((id, stop, why)) = self.ends.join_next().await?
+            if let Ok((id, stop, end)) = self.ends.join_next().await?
                 && !stop.is_cancelled()
             {
-                return Some((id, why));
+                return Some((id, end));
             }
         }
     }
@@ -113,30 +125,53 @@ impl Drop for ServiceThreads {
 }
 
 impl ServiceHost {
-    /// Runs a service to its end, logs that, and returns the reason for this node's reports.
-    async fn run(&self, actor: Arc<Actor>) -> String {
-        let id = actor.id().clone();
+    /// Runs a service to its end, and logs that.
+    async fn run(&self, actor: Arc<Actor>) -> EndedRun {
+        let id = actor.id();
         let log = |level, message: &str| {
-            self.services.log(&id, TraceContext::default(), level, "wattle", message);
+            self.services.log(id, TraceContext::default(), level, "wattle", message);
         };
-        let mut desired = self.state.watch_desired();
-        let Service { run, connections } = actor.service();
-        let revoked = async {
-            while desired.changed().await.is_ok() {
-                connections.check()?;
+        let (end, lost) = loop {
+            let Service { run, connections } = Arc::clone(&actor).service();
+            let run = self.throttle.limit(&id.app, run, |warning| log(LogLevel::Warn, warning));
+            let end = tokio::select! {
+                // The grants are read before the service can use them.
+                biased;
+                withdrawn = self.withdrawal(id, &connections) => withdrawn.err(),
+                end = run => Some(end),
+            };
+            match end {
+                Some(end) => break (end, connections.lost_time()),
+                // No failure, since it may still have all that it needs.
+                None => log(LogLevel::Warn, "restarting the service: its HTTP links have changed"),
             }
-            Ok(())
-        };
-        let end: ServiceEnd = tokio::select! {
-            end = self.throttle.limit(run, |warning| log(LogLevel::Warn, warning)) => end,
-            Err(end) = revoked => end,
         };
 
         log(LogLevel::Error, &format!("the service has ended: {end}"));
-        match end {
+        let why = match end {
             ServiceEnd::Failed(_) if self.state.withholds_errors() => see_log(&id.app),
             ServiceEnd::Exited(_) => format!("{end}; {}", see_log(&id.app)),
             end => end.to_string(),
+        };
+        EndedRun { why, lost }
+    }
+
+    /// Waits until an HTTP link of `id` is removed or changed. Fails once one of its connections is no longer granted.
+    async fn withdrawal(
+        &self,
+        id: &ComponentId,
+        connections: &ServiceConnections,
+    ) -> Result<(), ServiceEnd> {
+        let mut changes = self.state.watch_desired();
+        let mut grants = HttpGrants::of(&self.state.desired(), id);
+        while changes.changed().await.is_ok() {
+            connections.check()?;
+            let next = HttpGrants::of(&self.state.desired(), id);
+            if !grants.are_kept_by(&next) {
+                return Ok(());
+            }
+            grants = next;
         }
+        std::future::pending().await
     }
 }

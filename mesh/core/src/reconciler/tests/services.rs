@@ -44,11 +44,16 @@ impl ServiceMesh {
     }
 
     fn end(&mut self, me: usize) -> bool {
+        self.end_after_losing(me, Duration::ZERO)
+    }
+
+    fn end_after_losing(&mut self, me: usize, lost: Duration) -> bool {
         if !self.running.remove(&me) {
             return false;
         }
         let TestMesh { now, desired, nodes } = &mut self.mesh;
-        let actions = nodes[me].reconciler.handle_service_ended(*now, desired, web(), "no".into());
+        let reconciler = &mut nodes[me].reconciler;
+        let actions = reconciler.handle_service_ended(*now, desired, web(), "no".into(), lost);
         let actions = self.mesh.apply(me, actions);
         self.perform(me, &actions);
         true
@@ -145,6 +150,32 @@ fn a_new_replica_waits_for_the_old_one_but_not_for_ever() {
     mesh.mesh.now = mesh.mesh.nodes[first].reconciler.next_deadline(Time::ZERO).unwrap();
     mesh.step(first);
     assert_eq!(mesh.begun, [(10 * SECOND, first)]);
+}
+
+#[test]
+fn a_service_that_fails_slowly_stays_failed_and_moves() {
+    let mut mesh = ServiceMesh::new(2);
+    let [first, second] = mesh.mesh.ranked()[..] else { panic!() };
+    for ends in 0..3 {
+        mesh.pass(127 * SECOND, &[]);
+        assert_eq!(matches!(mesh.status(first), ReplicaStatus::Failed(_)), ends > 0);
+        assert!(mesh.end_after_losing(first, 127 * SECOND));
+    }
+    mesh.pass(SECOND, &[]);
+    assert_eq!(mesh.running, [second].into());
+}
+
+#[test]
+fn a_replaced_value_does_not_bring_back_the_ends_before_a_stable_run() {
+    let mut mesh = ServiceMesh::new(1);
+    mesh.pass(100 * SECOND, &[0]);
+    mesh.pass(1000 * SECOND, &[]);
+    mesh.mesh.nodes[0].has_replaced_values = true;
+    mesh.step(0);
+    mesh.mesh.nodes[0].has_replaced_values = false;
+    assert_eq!(*mesh.status(0), ReplicaStatus::Starting);
+    mesh.pass(SERVICE_START_TIME, &[]);
+    assert_eq!(*mesh.status(0), ReplicaStatus::Running);
 }
 
 proptest! {
