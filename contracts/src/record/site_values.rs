@@ -127,12 +127,10 @@ impl SiteValues {
         earlier.find(|(at, _)| *at == since).map(|(_, value)| value.as_deref())
     }
 
-    /// The values as they were before the last change of each.
-    pub fn before_last_changes(&self) -> BTreeMap<ConfigName, String> {
-        let earlier = |(name, one): (&ConfigName, &History)| {
-            Some((name.clone(), one.earlier.last()?.1.clone()?))
-        };
-        self.history.iter().filter_map(earlier).collect()
+    /// The earlier values of `name` that this record still has.
+    pub fn earlier(&self, name: &ConfigName) -> impl Iterator<Item = &str> {
+        let states = self.history.get(name).into_iter().flat_map(|one| &one.earlier);
+        states.filter_map(|(_, value)| value.as_deref())
     }
 
     /// Drops the oldest history until the rest is within its limits.

@@ -42,8 +42,8 @@ use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
 use wattle_node_stores::admin::StoreAdmin;
 
-pub(crate) use self::https::root_recipients;
 pub(crate) use self::apply::ApplyError;
+pub(crate) use self::https::root_recipients;
 pub(crate) use self::signer::{Drafts, Signer};
 pub(crate) use self::versions::counts_versions;
 use crate::apps::Replicas;

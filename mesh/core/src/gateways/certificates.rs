@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wattle_contracts::id::{CellName, LabelCondition as _, NodeId};
+use wattle_contracts::id::{CellName, ConfigName, LabelCondition as _, NodeId};
 use wattle_contracts::record::{
     App, GatewayHost, HttpsRoot, Record, Secret, SiteCertificate, SiteRecord as _, SiteValues,
+    ValuePlace,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -162,13 +163,9 @@ fn wanted(
 ) -> (BTreeSet<GatewayHost>, BTreeSet<NodeId>) {
     let members = entitled(members);
 
-    // A site keeps a former value until its window, or after a rollback.
-    let current = values.map(|values| values.values.clone()).unwrap_or_default();
-    let mut former = current.clone();
-    former.extend(values.map(SiteValues::before_last_changes).unwrap_or_default());
-
     let (mut hosts, mut gateways) = (BTreeSet::new(), BTreeSet::new());
-    let filled = apps.iter().flat_map(|app| [&current, &former].map(|it| fill_values(app, it)));
+    let filled =
+        apps.iter().flat_map(|app| states(app, values).into_iter().map(|it| fill_values(app, &it)));
     for spec in filled.filter_map(|app| app.gateway) {
         let serving = members.iter().filter(|(_, member)| spec.on.matches(&member.labels()));
         let serving: Vec<NodeId> = serving.map(|(node, _)| *node).collect();
@@ -178,6 +175,22 @@ fn wanted(
         }
     }
     (hosts, gateways.into_iter().take(Secret::MAX_NODES).collect())
+}
+
+/// The values with which a site may run the gateway of `app`. It keeps a former value or the default until its window, and
+/// after a rollback.
+fn states(app: &App, values: Option<&SiteValues>) -> Vec<BTreeMap<ConfigName, String>> {
+    let Some(values) = values else { return vec![BTreeMap::new()] };
+    let mut states = vec![values.values.clone()];
+    let places = [ValuePlace::GatewayAddress, ValuePlace::GatewayName];
+    for name in places.into_iter().flat_map(|place| app.site.at(place)) {
+        for former in values.earlier(name).chain(app.site.default_of(name)) {
+            let mut state = values.values.clone();
+            state.insert(name.clone(), former.to_owned());
+            states.push(state);
+        }
+    }
+    states
 }
 
 /// The validity of an intermediate that is signed at `now`. An issuer whose clock is behind shortens none.

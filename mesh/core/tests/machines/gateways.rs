@@ -176,7 +176,7 @@ fn a_certificate_follows_the_machines_and_the_address_of_its_site() {
     chain.set_address("10.0.0.8");
     assert_eq!(hosts(&chain.issue(NOW).unwrap()), ["north.internal", "10.0.0.8", "10.0.0.9"]);
     chain.set_address("8.8.8.8");
-    assert_eq!(hosts(&chain.issue(NOW).unwrap()), ["north.internal", "10.0.0.8"]);
+    assert_eq!(chain.issue(NOW), None);
 
     chain.root.certificate = "another".into();
     assert_eq!(chain.issue(NOW).unwrap().root, Digest::of(b"another"));

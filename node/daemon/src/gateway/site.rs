@@ -14,6 +14,7 @@ use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _};
 use wattle_contracts::record::HttpsRoot;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::gateways::{Endpoint, is_issuer};
+use wattle_mesh_net::NodeStatus;
 use wattle_node_api::{EndpointInfo, FloatingAddresses, GatewayInfo, KeeperReport};
 use wattle_node_base::state::NodeState;
 
@@ -167,10 +168,11 @@ impl SiteGateway {
         targets.find(|target| !self.router.can_serve(&desired, target))
     }
 
-    /// The name of the node of this site that has `address` as its own, if there is one.
+    /// The name of the node of this site that has `address` as its own. One that is off counts, since it will return.
     fn owner_of(&self, address: Ipv4Addr) -> Option<String> {
         let (view, site) = (self.state.view().ok()?, self.state.cell());
-        let mut neighbours = view.alive().filter(|node| node.cell == site);
+        let mut neighbours =
+            view.nodes.values().filter(|node| node.cell == site && node.status != NodeStatus::Left);
         let owner = neighbours.find(|node| {
             node.addresses.iter().any(|own| own.iter().next() == Some(Protocol::Ip4(address)))
         })?;
