@@ -49,6 +49,14 @@ impl Machine {
         }
     }
 
+    /// Makes the logs look for new rows, in a turn of their own.
+    pub(super) fn wake_relays_after_commit(&mut self, cx: &mut Cx<'_>) {
+        for id in self.relays.open.values() {
+            self.messages.outbox.log_committed(*id);
+        }
+        self.wake_relays(cx.now, cx);
+    }
+
     pub(super) fn sequences_reserved(&mut self, below: u64, cx: &mut Cx<'_>) {
         self.relays.is_reserving = false;
         self.messages.outbox.reserved(below);

@@ -32,8 +32,13 @@ impl Machine {
         };
         let context = StoreContext { is_gone: &is_gone, ..own_context(self.me, cx) };
         let provider = self.stores.provider_of(serve);
+        let is_replicated_commit = self.stores.is_replicated_commit(serve);
         if let Some(step) = self.stores.resume(serve, is_disk_full, context) {
             self.perform_store_step(serve, step, cx);
+        }
+        // The commits of other stores wake the relays when their flush ends.
+        if is_replicated_commit {
+            self.wake_relays_after_commit(cx);
         }
         if self.stores.has_scheduled() {
             self.step_later(cx);

@@ -106,6 +106,15 @@ impl StoreServer {
         Some(self.pending.get(&id)?.store.0.clone())
     }
 
+    /// Whether the request `id` commits an SQL transaction of a replicated store, and has not been executed yet.
+    pub(crate) fn is_replicated_commit(&self, id: u64) -> bool {
+        self.pending.get(&id).is_some_and(|pending| {
+            let StoreRequest::Sql(request) = &pending.call.request else { return false };
+            matches!(request.operation, SqlOperation::Commit(_))
+                && self.mounted.contains_key(&pending.store.0)
+        })
+    }
+
     /// Whether `request` changes the store. The first one creates it.
     pub(crate) fn is_write(&self, provider: &ComponentId, request: &StoreRequest) -> bool {
         let data = self.data_of(provider).lock();

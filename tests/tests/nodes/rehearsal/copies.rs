@@ -117,3 +117,20 @@ async fn a_stub_reads_its_copy_in_a_partition_and_can_not_write() {
         );
     }
 }
+
+#[tokio::test]
+async fn each_commit_of_a_replicated_store_wakes_its_outbox() {
+    let requests = format!(
+        "\n[[request]]\nat = '40s'\non = 'hq'\nmethod = 'POST'\npath = '/office/price/tea/200'\n{LOGIN}\n\
+         [[request]]\nstart = '60s'\nevery = '2s'\non = 'north/0'\nmethod = 'POST'\npath = '/sell/tea'"
+    );
+    let run = simulate("run = '150s'", &requests, &["--wasm"]).await;
+
+    let sales = run["responses"]["200"].as_u64().unwrap() - 1;
+    let samples = run["samples"].as_array().unwrap();
+    let published = samples.iter().map(|sample| sample["published"].as_u64().unwrap());
+    let largest_burst =
+        published.clone().zip(published.skip(1)).map(|(one, next)| next.saturating_sub(one)).max();
+    assert!(sales > 10 && run["counts"]["handled"] == sales, "{sales} sales: {}", run["counts"]);
+    assert!(largest_burst <= Some(2), "{largest_burst:?}");
+}
