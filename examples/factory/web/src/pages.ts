@@ -74,7 +74,7 @@ function expectReading() {
 async function reconnect() {
   connection.textContent = "No live values: reconnecting";
   const response = await fetch("/", { signal: AbortSignal.timeout(3000) }).catch(() => undefined);
-  if (response?.ok) location.reload();
+  if (response?.ok && !document.activeElement?.matches("input, select")) location.reload();
   else setTimeout(reconnect, 1000);
 }
 
