@@ -109,13 +109,13 @@ async fn too_many_memories_are_refused_also_in_a_component_that_gets_baseline_co
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let code = format!("(func {})", "f64.const 0 drop ".repeat(7_000)).repeat(31);
-    let memories = "(core instance (instantiate $memory))".repeat(5);
+    let memories = "(core instance (instantiate $memory))".repeat(257);
     let nested = format!("(component $inner (core module $memory (memory 1)) {memories})");
     let text = format!("(component (core module {code}) {nested} (instance (instantiate $inner)))");
     publish(&mesh, "main", &text).await;
 
     let why = node.apply(&mesh.write("app.toml", APP)).await.refused();
-    assert!(why.contains("needs 5 memories"), "{why}");
+    assert!(why.contains("needs 257 memories"), "{why}");
     assert_eq!(node.api("/v1/apps").await["apps"], Value::Array(Vec::new()));
 }
 
