@@ -97,7 +97,8 @@ async fn the_copies_of_an_offline_site_change_only_with_a_courier() {
         (135, "north/0", "/sell/tea", 404),
         (165, "north/0", "/sell/tea", 200),
     ];
-    responds(courier, "", &requests).await;
+    // The office's component at the offline site could never reach its inbox.
+    responds(courier, "change.subscribe = []", &requests).await;
 }
 
 #[tokio::test]
