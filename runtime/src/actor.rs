@@ -42,7 +42,7 @@ use self::http::{Handler, SpinRoutes};
 use self::instances::{Instances, Seat};
 pub use self::latency::LatencyHistogram;
 pub use self::outcomes::{HandlerCalls, work_of_request};
-pub use self::service::{Service, ServiceConnections, ServiceEnd};
+pub use self::service::{Computation, Service, ServiceConnections, ServiceEnd};
 pub(crate) use self::shared::Shared;
 pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};

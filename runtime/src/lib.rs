@@ -25,8 +25,8 @@ mod trap;
 pub mod value;
 
 pub use actor::{
-    Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, FailedCall,
-    HandlerCalls, LatencyHistogram, Measures, Service, ServiceConnections, ServiceEnd,
+    Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, Computation,
+    FailedCall, HandlerCalls, LatencyHistogram, Measures, Service, ServiceConnections, ServiceEnd,
     work_of_request,
 };
 pub use adapters::Adapter;

@@ -222,6 +222,7 @@ impl Scheduler {
                 self.policy.may_run_as(desired, id, spec).err().map(|why| why.to_string())
             },
             is_only_member: &|| self.state.is_only_member(),
+            computing_time: &|id| self.services.computing_time(id),
         };
         let actions = self.reconciler.reconcile(now, &inputs);
         let numbers = self.reconciler.scaling().numbers();

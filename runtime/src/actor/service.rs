@@ -3,8 +3,8 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -61,6 +61,21 @@ impl ServiceConnections {
     }
 }
 
+/// The start of a service's present computation, in real time. Clones share it.
+#[derive(Clone, Default)]
+pub struct Computation(Arc<Mutex<Option<Instant>>>);
+
+impl Computation {
+    /// The time since the service last waited; zero while it waits.
+    pub fn time(&self) -> Duration {
+        self.start().map_or(Duration::ZERO, |start| start.elapsed())
+    }
+
+    fn start(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Actor {
     /// Whether it exports `wasi:cli/run`, as a service must.
     pub fn is_program(&self) -> bool {
@@ -68,14 +83,20 @@ impl Actor {
     }
 
     /// Prepares the long call of a service. It is not counted as a call, and takes none of the concurrency limit.
-    pub fn service(self: Arc<Self>) -> Service {
+    pub fn service(self: Arc<Self>, computation: Computation) -> Service {
         let sockets = OpenSockets::default();
         let connections = ServiceConnections(sockets.clone());
-        let run = async move { self.run_service(sockets).await.unwrap_or_else(ServiceEnd::Failed) };
+        let run = async move {
+            self.run_service(sockets, computation).await.unwrap_or_else(ServiceEnd::Failed)
+        };
         Service { run: Box::pin(run), connections }
     }
 
-    async fn run_service(&self, sockets: OpenSockets) -> Result<ServiceEnd, CallError> {
+    async fn run_service(
+        &self,
+        sockets: OpenSockets,
+        computation: Computation,
+    ) -> Result<ServiceEnd, CallError> {
         let export = self.program()?;
         let context = CallContext::untimed(Source::Gateway);
         let mut seat = self.instances.seat_for_one(&self.shared, context)?;
@@ -92,7 +113,7 @@ impl Actor {
         let mut status =
             pin!(run_program(&mut seat, &self.instances, (export.index, &export.name)));
         let (limit, mut computed) = (self.shared.limits.time, Duration::ZERO);
-        let mut computes_since = None;
+        *computation.start() = None;
         poll_fn(|context| {
             // Only while it computes, so that a node whose services wait stays idle.
             let (_ticking, begun) = (engine.tick_on(), Instant::now());
@@ -101,11 +122,11 @@ impl Actor {
             }
             let has_waited = !was_preempted.swap(false, Ordering::Relaxed);
             if has_waited {
-                (computed, computes_since) = (Duration::ZERO, None);
+                (computed, *computation.start()) = (Duration::ZERO, None);
                 return Poll::Pending;
             }
 
-            let since = *computes_since.get_or_insert(begun);
+            let since = *computation.start().get_or_insert(begun);
             computed += begun.elapsed();
             if computed < limit {
                 return Poll::Pending;

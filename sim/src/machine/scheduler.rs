@@ -108,6 +108,10 @@ impl Machine {
             has_replaced_values: &|_| false,
             refusal: &|_, _| None,
             is_only_member: &|| self.is_only_member(cx.now),
+            computing_time: &|id| {
+                let guests = self.guests.as_ref();
+                guests.and_then(|guests| guests.computing_time(id, cx.now)).unwrap_or_default()
+            },
         };
         let actions = reconciler.reconcile(cx.now, &inputs);
         self.perform_reconcile_actions(actions, cx);

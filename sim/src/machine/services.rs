@@ -26,8 +26,8 @@ impl Machine {
             {
                 let failure = match status {
                     ReplicaStatus::Running => None,
-                    ReplicaStatus::Failed(why) => Some(why.clone()),
-                    ReplicaStatus::Starting | ReplicaStatus::Retrying(_) => return,
+                    ReplicaStatus::Failed(why) | ReplicaStatus::Retrying(why) => Some(why.clone()),
+                    ReplicaStatus::Starting => return,
                 };
                 let observed = Observation::Service { component: id.clone(), failure };
                 cx.happens(SimEvent::Observed(Box::new(observed)));

@@ -16,7 +16,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::time::Time;
 use wattle_runtime::{
-    Actor, CallContext, CallStats, Component, Engine, HandlerCalls, HttpBody, Service,
+    Actor, CallContext, CallStats, Component, Computation, Engine, HandlerCalls, HttpBody, Service,
     ServiceConnections, ServiceEnd, work_of_request,
 };
 
@@ -294,6 +294,15 @@ impl<T> Guests<T> {
         out
     }
 
+    /// The time since the service of `component` last waited, if it is computing.
+    pub(crate) fn computing_time(&self, component: &ComponentId, now: Time) -> Option<Duration> {
+        let computing = self.executions.values().find(|execution| {
+            execution.actor.id() == component
+                && execution.service.as_ref().is_some_and(|service| !service.is_waiting)
+        })?;
+        Some(computing.actor.limits().time.saturating_sub(computing.deadline.since(now)))
+    }
+
     /// Stops the service of `component`. Returns its execution, which must be resumed.
     pub(crate) fn stop_service(&mut self, component: &ComponentId) -> Vec<u64> {
         self.end_services(|id, _| (id == component).then(|| Ok(Vec::new())))
@@ -338,7 +347,7 @@ fn call(
     let (contract, function) = (job.contract.clone(), job.function.to_owned());
     let call: CallFuture = match job.input.clone() {
         Input::Service => {
-            let Service { run, connections } = actor.service();
+            let Service { run, connections } = actor.service(Computation::default());
             let service = RunningService { connections, is_waiting: true };
             return Ok((Box::pin(async move { Err(ended(&run.await)) }), Some(service)));
         }

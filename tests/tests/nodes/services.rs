@@ -302,6 +302,19 @@ async fn each_call_of_a_service_has_its_own_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_to_a_service_that_spins_is_rolled_back() {
+    let (mesh, device) = (TestMesh::new().await, Device::start().await);
+    let node = mesh.node("a").start().await;
+    let good = with_keys(device.client("\"one\""), "limits = { time = \"3s\" }");
+    node.apply(&good.clone().write(&mesh, "1.toml").await).await.ok();
+
+    let spins = good.with("mode = \"tcp\"", "mode = \"spin\"");
+    let error = node.apply(&spins.write(&mesh, "2.toml").await).await.refused();
+    assert!(error.contains("rolled back") && error.contains("without waiting"), "{error}");
+    assert_eq!(device.is_polled_by("one").await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn services_that_spin_are_throttled_and_ended_while_other_apps_go_on() {
     let (mesh, device) = (TestMesh::new().await, Device::start().await);
     let mut node = mesh.node("a").start().await;
@@ -314,8 +327,9 @@ async fn services_that_spin_are_throttled_and_ended_while_other_apps_go_on() {
     };
     let spinners: String = ["1s", "5min", "5min"].into_iter().enumerate().map(spinner).collect();
     let app = ManifestText::new(format!("app = \"busy\"\n{spinners}"));
-    // Its status depends on whether the first one has ended by then.
-    node.apply(&app.write(&mesh, "busy.toml").await).await;
+    let app = app.and("[update]\nhealthy_after = \"20s\"\n");
+    let error = node.apply(&app.write(&mesh, "busy.toml").await).await.refused();
+    assert!(error.contains("without waiting"), "{error}");
 
     shows(&node, &["app", "ls"], "it computed for 1s without waiting").await;
     shows(&node, &["logs", "busy/s1"], "is being slowed down").await;

@@ -17,6 +17,15 @@ use crate::time::Time;
 /// Minimum time for which a service must run before its status is running.
 pub const SERVICE_START_TIME: Duration = Duration::from_secs(1);
 
+/// Length of a computation that keeps a new run from counting as running, since it may never end.
+const LONG_COMPUTATION: Duration = Duration::from_millis(500);
+
+/// Interval between two checks whether that computation has ended.
+const COMPUTATION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+const STILL_COMPUTING: &str = "the service keeps computing without waiting: unless its start only takes long, make \
+                               its loop sleep or block on a socket";
+
 /// Maximum delay of a restart.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 
@@ -61,7 +70,10 @@ pub(super) struct Service {
 enum Phase {
     /// The replica serves, and waits for its turn. The first step sets the time.
     Ready(Option<Time>),
-    Running(Time),
+    Running {
+        since: Time,
+        is_proven: bool,
+    },
     Ended(Time),
 }
 
@@ -103,7 +115,8 @@ impl Services {
         why: String,
         lost: Duration,
     ) -> Option<&Service> {
-        let service = self.0.get_mut(id).filter(|one| matches!(one.phase, Phase::Running(_)))?;
+        let service =
+            self.0.get_mut(id).filter(|one| matches!(one.phase, Phase::Running { .. }))?;
         service.end(now, lost);
         service.ends = service.ends.saturating_add(1);
         service.why = why;
@@ -153,17 +166,17 @@ impl Services {
                     Some(since.plus(HANDOVER_TIMEOUT))
                 }
                 Phase::Ended(at) => Some(at.plus(service.restart_delay())),
-                Phase::Running(_) => None,
+                Phase::Running { .. } => None,
             };
             if begins.is_some_and(|at| at <= now) {
-                service.phase = Phase::Running(now);
+                service.phase = Phase::Running { since: now, is_proven: false };
                 out.push(ReconcileAction::RunService(id.clone()));
             }
 
             service.due = service.proven_at().or(begins).filter(|at| now < *at);
             let status = match service.due {
                 Some(_) => service.unproven_status(),
-                None => ReplicaStatus::Running,
+                None => service.prove(now, (inputs.computing_time)(id)),
             };
             if owns_status(id) && replicas.statuses.get(id) != Some(&status) {
                 out.push(ReconcileAction::SetStatus(id.clone(), status));
@@ -205,9 +218,27 @@ impl Service {
 
     /// The time from which it counts as running. The wait grows with the delay, so that a crash loop never looks healthy.
     fn proven_at(&self) -> Option<Time> {
-        let Phase::Running(since) = self.phase else { return None };
+        let Phase::Running { since, .. } = self.phase else { return None };
         let wait = self.restart_delay().saturating_mul(2).max(SERVICE_START_TIME);
         Some(since.plus(self.lost).plus(wait))
+    }
+
+    /// The status of a run that has lasted long enough. One that spins looks the same until its time limit ends it, so
+    /// it must be seen outside of a long computation once.
+    fn prove(&mut self, now: Time, computing_time: Duration) -> ReplicaStatus {
+        if let Phase::Running { is_proven, .. } = &mut self.phase {
+            *is_proven |= computing_time < LONG_COMPUTATION;
+            if *is_proven {
+                return ReplicaStatus::Running;
+            }
+        }
+
+        self.due = Some(now.plus(COMPUTATION_CHECK_INTERVAL));
+        // An update waits for a retry, so a start that only takes long is not rolled back.
+        match self.ends {
+            0 => ReplicaStatus::Retrying(STILL_COMPUTING.into()),
+            _ => self.unproven_status(),
+        }
     }
 
     fn unproven_status(&self) -> ReplicaStatus {
@@ -218,10 +249,12 @@ impl Service {
     fn end(&mut self, now: Time, lost: Duration) -> Time {
         match self.phase {
             Phase::Ended(at) => return at,
-            Phase::Running(since) if now.since(since).saturating_sub(lost) >= STABLE_TIME => {
+            Phase::Running { since, .. }
+                if now.since(since).saturating_sub(lost) >= STABLE_TIME =>
+            {
                 (self.ends, self.lost) = (0, Duration::ZERO);
             }
-            Phase::Running(_) => self.lost = lost.min(MAX_LOST_TIME),
+            Phase::Running { .. } => self.lost = lost.min(MAX_LOST_TIME),
             Phase::Ready(_) => {}
         }
         self.phase = Phase::Ended(now);

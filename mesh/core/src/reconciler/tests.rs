@@ -64,6 +64,7 @@ struct TestNode {
     refused: Option<Digest>,
     /// Whether its replica was started with node values that have been replaced since.
     has_replaced_values: bool,
+    computing_time: Duration,
 }
 
 /// Nodes that see each other's announcements at once.
@@ -112,6 +113,7 @@ impl TestMesh {
             has_replaced_values: &|_| node.has_replaced_values,
             refusal: &|_, spec| (node.refused == Some(spec.digest)).then(|| "revoked".into()),
             is_only_member: &|| self.nodes.len() == 1,
+            computing_time: &|_| node.computing_time,
         };
         let actions = reconciler.reconcile(self.now, &inputs);
         self.nodes[me].reconciler = reconciler;

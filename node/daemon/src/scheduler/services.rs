@@ -19,7 +19,9 @@ use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::error_texts::see_log;
 use wattle_node_base::state::NodeState;
-use wattle_runtime::{Actor, HostServices as _, LogLevel, Service, ServiceConnections, ServiceEnd};
+use wattle_runtime::{
+    Actor, Computation, HostServices as _, LogLevel, Service, ServiceConnections, ServiceEnd,
+};
 
 use self::http_grants::HttpGrants;
 use self::throttle::Throttle;
@@ -44,6 +46,7 @@ pub(super) struct EndedRun {
 
 struct ServiceThread {
     stop: CancellationToken,
+    computation: Computation,
     handle: JoinHandle<()>,
 }
 
@@ -69,17 +72,21 @@ impl ServiceThreads {
         let previous = self.threads.remove(&id);
         let (host, stop) = (self.host.clone(), self.host.state.leaving().child_token());
         let (stopped, (ended, end)) = (stop.clone(), oneshot::channel());
+        let computation = Computation::default();
+        let observed = computation.clone();
         let spawned = thread::Builder::new().name("service".into()).spawn(move || {
             // Its panic has been reported as its end.
             let _ = previous.map(|previous| previous.handle.join());
-            if let Some(run) = host.work.block_on(stopped.run_until_cancelled(host.run(actor))) {
+            let run = stopped.run_until_cancelled(host.run(actor, observed));
+            if let Some(run) = host.work.block_on(run) {
                 let _ = ended.send(run);
             }
         });
 
         let why = match spawned {
             Ok(handle) => {
-                self.threads.insert(id.clone(), ServiceThread { stop: stop.clone(), handle });
+                let thread = ServiceThread { stop: stop.clone(), computation, handle };
+                self.threads.insert(id.clone(), thread);
                 "internal error on this node: its thread has panicked".into()
             }
             Err(error) => format!("this node can't start a thread for it: {error}"),
@@ -93,6 +100,11 @@ impl ServiceThreads {
         if let Some(thread) = self.threads.get(id) {
             thread.stop.cancel();
         }
+    }
+
+    /// The time since the service of `id` last waited.
+    pub(super) fn computing_time(&self, id: &ComponentId) -> Duration {
+        self.threads.get(id).map_or(Duration::ZERO, |thread| thread.computation.time())
     }
 
     /// Stops the services of all components that no longer serve.
@@ -126,13 +138,13 @@ impl Drop for ServiceThreads {
 
 impl ServiceHost {
     /// Runs a service to its end, and logs that.
-    async fn run(&self, actor: Arc<Actor>) -> EndedRun {
+    async fn run(&self, actor: Arc<Actor>, computation: Computation) -> EndedRun {
         let id = actor.id();
         let log = |level, message: &str| {
             self.services.log(id, TraceContext::default(), level, "wattle", message);
         };
         let (end, lost) = loop {
-            let Service { run, connections } = Arc::clone(&actor).service();
+            let Service { run, connections } = Arc::clone(&actor).service(computation.clone());
             let run = self.throttle.limit(&id.app, run, |warning| log(LogLevel::Warn, warning));
             let end = tokio::select! {
                 // The grants are read before the service can use them.

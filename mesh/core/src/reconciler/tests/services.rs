@@ -121,6 +121,22 @@ fn a_service_counts_as_running_only_after_it_has_stayed_up_and_a_new_version_doe
 }
 
 #[test]
+fn a_new_run_counts_as_running_only_once_its_first_long_computation_has_ended() {
+    let mut mesh = ServiceMesh::new(1);
+    mesh.mesh.nodes[0].computing_time = SECOND;
+    mesh.pass(20 * SECOND, &[]);
+    assert!(matches!(mesh.status(0), ReplicaStatus::Retrying(_)));
+    assert!(mesh.mesh.nodes[0].runs.failing[&web()].why.contains("computing without waiting"));
+
+    for computing_time in [Duration::ZERO, SECOND] {
+        mesh.mesh.nodes[0].computing_time = computing_time;
+        mesh.pass(SECOND, &[]);
+        assert_eq!(*mesh.status(0), ReplicaStatus::Running);
+    }
+    assert_eq!(mesh.begun.len(), 1);
+}
+
+#[test]
 fn a_service_moves_only_if_it_keeps_failing_and_returns_without_running_twice() {
     let mut mesh = ServiceMesh::new(2);
     let [first, second] = mesh.mesh.ranked()[..] else { panic!() };
