@@ -91,7 +91,7 @@ pub(super) fn origins(at: Text<'_>, raw: &RawRoute) -> Result<Vec<String>, Manif
         return Err(at.error(origins.span(), "name an origin, or remove `origins` to allow any"));
     }
 
-    let message = "expected a scheme and a host without a path, such as \"https://shop.example\", \
+    let message = "expected \"self\", or a scheme and a host without a path, such as \"https://shop.example\", \
                    \"https://*.shop.example\" or \"http://localhost:8080\"";
     let parse = |text: &Spanned<String>| {
         origin(text.get_ref()).ok_or_else(|| at.error(text.span(), message))
@@ -101,6 +101,9 @@ pub(super) fn origins(at: Text<'_>, raw: &RawRoute) -> Result<Vec<String>, Manif
 
 /// Normalizes an origin: lower case, Punycode, and no default port.
 fn origin(text: &str) -> Option<String> {
+    if text == HttpRoute::OWN_ORIGIN {
+        return Some(text.into());
+    }
     let is_made_of = |text: &str, signs: &str| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
     };

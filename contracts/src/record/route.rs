@@ -26,6 +26,9 @@ pub struct HttpRoute {
 }
 
 impl HttpRoute {
+    /// The entry of `origins` that stands for the scheme, host and port of the request itself.
+    pub const OWN_ORIGIN: &str = "self";
+
     /// A route for any host and gateway. It is a plain prefix if that matches the same paths as `pattern`.
     pub fn from_pattern(component: LocalName, pattern: &str) -> Self {
         let prefix = PathPattern::new(pattern).as_prefix();
@@ -51,10 +54,11 @@ impl HttpRoute {
             && self.paths().matches(path)
     }
 
-    /// Whether a web page whose requests have this `Origin` header may open a WebSocket.
-    pub fn allows_origin(&self, origin: &str) -> bool {
+    /// Whether a web page whose requests have this `Origin` header may open a WebSocket at the origin `own`.
+    pub fn allows_origin(&self, origin: &str, own: &str) -> bool {
         let matches = |allowed: &String| match (allowed.split_once("://"), origin.split_once("://"))
         {
+            _ if allowed == Self::OWN_ORIGIN => origin.eq_ignore_ascii_case(own),
             (Some((allowed_scheme, allowed_host)), Some((scheme, host))) => {
                 allowed_scheme.eq_ignore_ascii_case(scheme) && is_host(allowed_host, host)
             }

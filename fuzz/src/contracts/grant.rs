@@ -84,7 +84,7 @@ fn route(path: &str, asked: &str) {
 fn origin(allowed: &str, origin: &str) {
     let open = HttpRoute::from_pattern("web".parse().unwrap(), "/");
     let route = HttpRoute { origins: vec![allowed.into()], ..open };
-    if !route.allows_origin(origin) {
+    if allowed == HttpRoute::OWN_ORIGIN || !route.allows_origin(origin, "http://own") {
         return;
     }
 

@@ -160,6 +160,10 @@ origins = ["https://Shop.example:443/", "https://*.tills.example"]
 [[http]]
 component = "web"
 path = "/public"
+[[http]]
+component = "web"
+path = "/own"
+origins = ["self"]
 "#;
     node.apply(&ManifestText::new(text).write(&mesh, "app.toml").await).await.ok();
     Client::open(&node, "shop/without-origin").await;
@@ -172,7 +176,13 @@ path = "/public"
         ("/", "https://shop.example.other.example", 403),
         ("/", "https://othertills.example", 403),
         ("/", "null", 403),
+        ("/", "http://shop", 403),
         ("/public", "https://other.example", 101),
+        ("/own", "http://shop", 101),
+        ("/own", "https://shop", 403),
+        ("/own", "http://shop:8080", 403),
+        ("/own", "http://other", 403),
+        ("/own", "self", 403),
     ] {
         let request = ClientRequestBuilder::new(format!("ws://shop{path}").parse().unwrap());
         let socket = TcpStream::connect(node.http().await).await.unwrap();

@@ -158,8 +158,9 @@ async fn route(
     traced.leads_to(target);
     if websocket::is_requested(request.headers()) {
         // Browsers always send the header. Any other client could forge it, so its absence is no reason to refuse.
+        let own = origin_of(request.uri());
         let is_allowed =
-            |origin: &HeaderValue| route.allows_origin(origin.to_str().unwrap_or_default());
+            |origin: &HeaderValue| route.allows_origin(origin.to_str().unwrap_or_default(), &own);
         if !request.headers().get_all(ORIGIN).iter().all(is_allowed) {
             let text =
                 "this page may not open a WebSocket here: it is not among the route's `origins`";
@@ -174,6 +175,15 @@ async fn route(
         if head.headers.contains_key(EXPECT) { invite(body).await } else { HttpBody::new(body) };
     let request = Request::from_parts(head, body);
     handler.router.http(context, target, request).await
+}
+
+/// The origin of a page at `target`, as browsers write it.
+fn origin_of(target: &http::Uri) -> String {
+    let (scheme, host) = (target.scheme_str().unwrap_or("http"), target.host().unwrap_or_default());
+    match (scheme, target.port_u16()) {
+        ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
+        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
+    }
 }
 
 /// Triggers the `100 Continue` response for `expect: 100-continue`. Hyper sends it when the body is first polled, but
