@@ -6,12 +6,13 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use wattle_contracts::artifact::MAX_ARTIFACT;
-use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeValueName, PublisherKey};
+use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, PublisherKey};
 use wattle_contracts::manifest::{Manifest, UsesError, is_url, read_limited};
 use wattle_contracts::record::{
     App, ComponentSpec, ProviderKind, ProviderSpec, ReplicaRange, ReplicationMode,
 };
 use wattle_mesh_core::placement::{Candidate, choose_home};
+use wattle_mesh_core::sites::{ValueProblem, check_values};
 
 use super::Download;
 use crate::simulated_mesh::{NodePlan, SimulatedMesh};
@@ -22,11 +23,15 @@ pub(super) enum AppError {
     /// No node can be the home of this store.
     #[error("no node of this scenario has the labels that `{0}` requires")]
     NoHome(ComponentId),
-    /// No component of this app reads this node value.
+    /// The app reads no value of this name.
     #[error(
-        "no component of `{0}` has `{1}` as a node value in its configuration; simulated secrets equal their names"
+        "no component of `{0}` has `{1}` as a node value in its configuration, and [site] does not declare it; \
+         simulated secrets equal their names"
     )]
-    UnusedValue(AppName, NodeValueName),
+    UnusedValue(AppName, String),
+    /// A site's value does not fit its use.
+    #[error(transparent)]
+    InvalidValue(#[from] ValueProblem),
     /// The interfaces of a component are unknown.
     #[error(
         "`uses` links components by their interfaces, and those of `{0}` can't be read: {1}; build it first"
@@ -169,19 +174,22 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
     })
 }
 
-/// Sets the node value `name` for the app's components that read it.
-pub(super) fn set_node_value(
-    app: &mut App,
-    name: &NodeValueName,
-    value: &str,
-) -> Result<(), AppError> {
+/// Gives every node and every site `value` under `name`.
+pub(super) fn set_value(app: &mut App, name: &str, value: &str) -> Result<(), AppError> {
     let mut is_read = false;
     for spec in app.components.values_mut() {
-        let read = spec.from_node.config.iter().filter(|(_, of)| *of == name);
+        let read = spec.from_node.config.iter().filter(|(_, of)| of.as_str() == name);
         for (config, _) in read {
             spec.config.insert(config.to_string(), value.to_owned());
             is_read = true;
         }
     }
-    if is_read { Ok(()) } else { Err(AppError::UnusedValue(app.name.clone(), name.clone())) }
+
+    if let Some(declared) = app.site.declared.keys().find(|one| one.as_str() == name).cloned() {
+        let values = [(declared.clone(), value.to_owned())].into();
+        check_values([&*app], &values).pop().map_or(Ok(()), Err)?;
+        app.site.declared.insert(declared, Some(value.to_owned()));
+        is_read = true;
+    }
+    if is_read { Ok(()) } else { Err(AppError::UnusedValue(app.name.clone(), name.into())) }
 }

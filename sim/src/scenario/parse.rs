@@ -172,7 +172,7 @@ fn declared(
         super::change::mark_versions(&mut app, change);
     }
     for (name, value) in &raw.values {
-        app::set_node_value(&mut app, &parsed(at, name)?, value)
+        app::set_value(&mut app, name.get_ref(), value)
             .map_err(|why| at.error(name.span(), why))?;
     }
     let on = nodes.named_or_all(at, &raw.on)?;

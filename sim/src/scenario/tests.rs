@@ -44,6 +44,20 @@ fn a_node_value_comes_from_the_scenario_or_defaults_to_its_name() {
 }
 
 #[test]
+fn a_scenario_gives_all_sites_a_value_that_fits_its_use() {
+    let app = "app = \"shop\"\n[site]\nplc = { required = true }\n[component.web]\nwasm = \"web.wasm\"\n\
+        [provider.net]\ncontract = \"wasi:sockets\"\nhosts = [{ from_site = \"plc\" }]\n";
+    let read = |value: &str| {
+        let text = format!("{GOOD}values = {{ plc = \"{value}\" }}\n");
+        Scenario::parse("s.toml", &text, &|name| Ok((name.into(), app.into())))
+    };
+    let site = &read("10.0.0.5:502").unwrap().apps[0].app.site;
+    assert_eq!(site.default_of(&"plc".parse().unwrap()), Some("10.0.0.5:502"));
+    let error = read("no port").unwrap_err();
+    assert!(error.message.contains("the value `plc` is invalid"), "{error}");
+}
+
+#[test]
 fn a_request_is_for_a_route_of_an_app() {
     let more = "[[request]]\non = \"dc\"\nmethod = \"POST\"\nhost = \"Shop.example\"\npath = \"/shop/x?y=1\"\n\
                 headers = { accept = \"text/plain\" }\nbody = \"tea\"\nevery = \"1s\"\ndeadline = \"5s\"\n";
