@@ -15,8 +15,8 @@ use wattle_contracts::id::{AppName, CellName, LabelCondition as _, Labels};
 use wattle_contracts::record::{App, GatewayHost, GatewaySpec};
 
 pub use certificates::{
-    CertificateOrder, EXPIRY_WARNING, Validity, entitled, is_issuer, leaf_validity, next_issuer,
-    orders,
+    CertificateOrder, EXPIRY_WARNING, IssuerCandidate, Validity, entitled, is_issuer,
+    leaf_validity, next_issuer, orders,
 };
 pub use fitness::{Fitness, FitnessTracker};
 pub use subnet::{Route, UnfitAddress, interface_for};

@@ -56,6 +56,19 @@ pub struct CertificateOrder {
     pub validity: Validity,
 }
 
+/// A node that is alive, with the facts that could keep it from issuing.
+#[derive(Debug, Clone, Copy)]
+pub struct IssuerCandidate {
+    /// Its id.
+    pub node: NodeId,
+    /// Whether it knows certificates.
+    pub reads_0_4: bool,
+    /// Whether it is another node at a leaf, which lacks the values and certificates of other sites.
+    pub is_at_leaf: bool,
+    /// Whether its clock is wrong, by which it would date every certificate.
+    pub has_wrong_clock: bool,
+}
+
 /// Whether `node` has the key of `root` under its present or a former id, and may use it.
 pub fn is_issuer(root: &HttpsRoot, rights: &Rights, node: NodeId) -> bool {
     root.key.keys.iter().any(|key| rights.present(key.node) == node)
@@ -63,13 +76,15 @@ pub fn is_issuer(root: &HttpsRoot, rights: &Rights, node: NodeId) -> bool {
         && (!rights.is_hardened() || rights.is_central(node))
 }
 
-/// The issuer whose turn it is. If two write at once, either certificate is good.
+/// The issuer whose turn it is. Nobody waits for one that will not act. If two write at once, either certificate is good.
 pub fn next_issuer(
     root: &HttpsRoot,
     rights: &Rights,
-    alive: impl IntoIterator<Item = NodeId>,
+    alive: impl IntoIterator<Item = IssuerCandidate>,
 ) -> Option<NodeId> {
-    alive.into_iter().filter(|node| is_issuer(root, rights, *node)).min()
+    let acting =
+        alive.into_iter().filter(|it| it.reads_0_4 && !it.is_at_leaf && !it.has_wrong_clock);
+    acting.map(|it| it.node).filter(|node| is_issuer(root, rights, *node)).min()
 }
 
 /// Those of a site's `members` that may have its keys. Any node can claim a site, so that counts only at a site whose

@@ -1,4 +1,4 @@
-//! How well a machine would serve at a floating address, judged from outside of its node.
+//! A machine's fitness for a floating address, judged from outside of its node.
 
 use std::time::Duration;
 

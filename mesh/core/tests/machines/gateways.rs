@@ -17,8 +17,8 @@ use wattle_contracts::trust::{
     Invitation, InvitationBody, Invited, KeyRotationChain, NodeCertificate, UnixMillis,
 };
 use wattle_mesh_core::gateways::{
-    CertificateOrder, Endpoint, Fitness, FitnessTracker, Route, UnfitAddress, interface_for,
-    leaf_validity, orders,
+    CertificateOrder, Endpoint, Fitness, FitnessTracker, IssuerCandidate, Route, UnfitAddress,
+    interface_for, leaf_validity, next_issuer, orders,
 };
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::Roster;
@@ -180,6 +180,32 @@ fn a_certificate_follows_the_machines_and_the_address_of_its_site() {
 
     chain.root.certificate = "another".into();
     assert_eq!(chain.issue(NOW).unwrap().root, Digest::of(b"another"));
+}
+
+#[test]
+fn the_turn_passes_over_an_issuer_that_would_not_act() {
+    let mut chain = Chain::new();
+    chain.admit(5, "hq", "office");
+    let mut issuers = [node(OFFICE), node(5)];
+    issuers.sort();
+    chain.root.key = secret::seal(&HttpsRoot::sealed_as().unwrap(), b"key", &issuers).unwrap();
+    let rights = Rights::of(mesh(), KeyRotationChain::default(), &chain.records);
+    let [first, second, till] = [issuers[0], issuers[1], node(3)].map(|node| IssuerCandidate {
+        node,
+        reads_0_4: true,
+        is_at_leaf: false,
+        has_wrong_clock: false,
+    });
+
+    assert_eq!(next_issuer(&chain.root, &rights, [till, second, first]), Some(first.node));
+    for unfit in [
+        IssuerCandidate { reads_0_4: false, ..first },
+        IssuerCandidate { is_at_leaf: true, ..first },
+        IssuerCandidate { has_wrong_clock: true, ..first },
+    ] {
+        assert_eq!(next_issuer(&chain.root, &rights, [unfit, second, till]), Some(second.node));
+        assert_eq!(next_issuer(&chain.root, &rights, [unfit, till]), None);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{HttpsRoot, SiteCertificate, SiteRecord as _};
 use wattle_contracts::secret;
-use wattle_mesh_core::gateways::{CertificateOrder, is_issuer, next_issuer, orders};
+use wattle_mesh_core::gateways::{CertificateOrder, IssuerCandidate, next_issuer, orders};
 use wattle_mesh_core::problems::Condition;
 use wattle_mesh_net::{Mesh, NodeView, View, WallClock};
 use wattle_node_api::https::Certified;
@@ -55,17 +55,17 @@ pub(super) fn is_at_leaf(view: &View, node: &NodeView) -> bool {
 
 async fn issue_due(site: &SiteGateway, mesh: &Mesh, root: HttpsRoot) -> Result<()> {
     let (me, rights, view) = (site.state.id(), mesh.rights(), mesh.view());
-    // An issuer with a wrong clock would date every certificate by it.
-    let can_issue = is_issuer(&root, &rights, me) && mesh.wrong_clock().is_none();
-    // Nobody waits for an issuer that will not act.
-    let acts = |node: &&NodeView| {
-        site.state.reads_0_4(node.id)
-            && !is_at_leaf(&view, node)
-            && (node.is_self || !node.conditions.contains(Condition::WrongClock))
-    };
-    if !can_issue
-        || next_issuer(&root, &rights, view.alive().filter(acts).map(|it| it.id)) != Some(me)
-    {
+    let candidates = view.alive().map(|node| IssuerCandidate {
+        node: node.id,
+        reads_0_4: site.state.reads_0_4(node.id),
+        is_at_leaf: is_at_leaf(&view, node),
+        has_wrong_clock: if node.is_self {
+            mesh.wrong_clock().is_some()
+        } else {
+            node.conditions.contains(Condition::WrongClock)
+        },
+    });
+    if next_issuer(&root, &rights, candidates) != Some(me) {
         return Ok(());
     }
 
@@ -79,9 +79,13 @@ async fn issue_due(site: &SiteGateway, mesh: &Mesh, root: HttpsRoot) -> Result<(
     // A leaf lacks the values and the certificates of other sites.
     let is_known =
         |order: &CertificateOrder| order.site == site.state.cell() || site.state.holds_all_sites();
-    for order in due.await?.into_iter().filter(is_known) {
-        let root_key = site.keys.open(&HttpsRoot::sealed_as()?, &root.key)?;
-        let CertificateOrder { site, hosts, gateways, validity } = order;
+    let due: Vec<CertificateOrder> = due.await?.into_iter().filter(is_known).collect();
+    if due.is_empty() {
+        return Ok(());
+    }
+
+    let root_key = site.keys.open(&HttpsRoot::sealed_as()?, &root.key)?;
+    for CertificateOrder { site, hosts, gateways, validity } in due {
         let certified = Certified::site(&root_key, &hosts, validity)?;
         let gateways: Vec<NodeId> = gateways.into_iter().collect();
         let issued = SiteCertificate {

@@ -14,6 +14,7 @@ use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _};
 use wattle_contracts::record::HttpsRoot;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::gateways::{Endpoint, is_issuer};
+use wattle_mesh_core::sites::AwaitsSite;
 use wattle_mesh_net::NodeStatus;
 use wattle_node_api::{EndpointInfo, FloatingAddresses, GatewayInfo, KeeperReport};
 use wattle_node_base::state::NodeState;
@@ -46,11 +47,35 @@ pub(crate) struct SiteGateway {
 #[derive(Default)]
 struct Served {
     checked: Option<Instant>,
-    /// The endpoints that have a listener, each with the reason why it lacks a certificate.
-    endpoints: Vec<(Endpoint, Option<String>)>,
+    endpoints: Vec<ServedEndpoint>,
     certified_until: Option<UnixMillis>,
     address_problems: Vec<String>,
     certificate_problems: Vec<String>,
+}
+
+/// An endpoint that has a listener.
+struct ServedEndpoint {
+    endpoint: Endpoint,
+    lacks_certificate: bool,
+}
+
+/// The reason why a gateway can't serve every request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotReady {
+    #[error("the node is stopping")]
+    Stopping,
+    #[error("the site is closed")]
+    Closed,
+    #[error(transparent)]
+    LacksApps(#[from] AwaitsSite),
+    #[error("{0}")]
+    Unserved(String),
+    #[error("the gateway is overloaded")]
+    Overloaded,
+    #[error("it has no valid certificate")]
+    NoCertificate,
+    #[error("`{0}` runs on no node that this one reaches")]
+    Unreachable(ComponentId),
 }
 
 impl SiteGateway {
@@ -60,12 +85,13 @@ impl SiteGateway {
 
     /// Checks that this node can serve every request at its site's URLs. Other apps don't count: one of them that fails
     /// would take all gateways out of a load balancer.
-    pub(crate) fn check_ready(&self) -> Result<(), String> {
+    pub(crate) fn check_ready(&self) -> Result<(), NotReady> {
         self.check_node()?;
         let served = self.served();
-        served.address_problems.first().cloned().map_or(Ok(()), Err)?;
-        let mut endpoints = served.endpoints.iter();
-        endpoints.try_for_each(|(endpoint, lacks)| self.check_endpoint(&served, endpoint, lacks))
+        if let Some(problem) = served.address_problems.first() {
+            return Err(NotReady::Unserved(problem.clone()));
+        }
+        served.endpoints.iter().try_for_each(|one| self.check_endpoint(&served, one))
     }
 
     /// Takes the report of the address keeper, and returns the addresses that it is to keep.
@@ -77,10 +103,11 @@ impl SiteGateway {
         *self.keeper.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((Instant::now(), report));
 
-        let mut addresses = BTreeMap::new();
-        for endpoint in self.endpoints() {
-            if let Some(address) = endpoint.address {
-                *addresses.entry(address).or_insert(true) &= endpoint.not_ready.is_none();
+        let (served, mut addresses) = (self.served(), BTreeMap::new());
+        for one in &served.endpoints {
+            if let Some(address) = one.endpoint.address {
+                *addresses.entry(address).or_insert(true) &=
+                    self.check_endpoint(&served, one).is_ok();
             }
         }
         FloatingAddresses { addresses }
@@ -112,40 +139,35 @@ impl SiteGateway {
 
     fn endpoints(&self) -> Vec<EndpointInfo> {
         let served = self.served();
-        let describe = |(endpoint, lacks): &(Endpoint, Option<String>)| EndpointInfo {
-            urls: endpoint.urls(),
-            address: endpoint.address,
-            is_held: endpoint.address.is_some_and(|address| UdpSocket::bind((address, 0)).is_ok()),
-            not_ready: self
-                .check_node()
-                .and_then(|()| self.check_endpoint(&served, endpoint, lacks))
-                .err(),
+        let describe = |one: &ServedEndpoint| EndpointInfo {
+            urls: one.endpoint.urls(),
+            address: one.endpoint.address,
+            is_held: one.endpoint.address.is_some_and(|it| UdpSocket::bind((it, 0)).is_ok()),
+            not_ready: self.check_endpoint(&served, one).err().map(|why| why.to_string()),
         };
         served.endpoints.iter().map(describe).collect()
     }
 
-    fn check_node(&self) -> Result<(), String> {
+    fn check_node(&self) -> Result<(), NotReady> {
         if self.state.stopping().is_cancelled() {
-            return Err("the node is stopping".into());
+            return Err(NotReady::Stopping);
         }
         if self.state.desired().is_in_closed_site() {
-            return Err("the site is closed".into());
+            return Err(NotReady::Closed);
         }
-        self.state.check_has_all_apps().map_err(|why| why.to_string())
+        Ok(self.state.check_has_all_apps()?)
     }
 
-    fn check_endpoint(
-        &self,
-        served: &Served,
-        endpoint: &Endpoint,
-        lacks: &Option<String>,
-    ) -> Result<(), String> {
+    fn check_endpoint(&self, served: &Served, one: &ServedEndpoint) -> Result<(), NotReady> {
+        self.check_node()?;
         if served.checked.is_none_or(|checked| checked.elapsed() > MAX_CHECK_AGE) {
-            return Err("the gateway is overloaded".into());
+            return Err(NotReady::Overloaded);
         }
-        lacks.clone().map_or(Ok(()), Err)?;
-        match endpoint.apps.iter().find_map(|app| self.unreachable_target(app)) {
-            Some(target) => Err(format!("`{target}` runs on no node that this one reaches")),
+        if one.lacks_certificate {
+            return Err(NotReady::NoCertificate);
+        }
+        match one.endpoint.apps.iter().find_map(|app| self.unreachable_target(app)) {
+            Some(target) => Err(NotReady::Unreachable(target)),
             None => Ok(()),
         }
     }

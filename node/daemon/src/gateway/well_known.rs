@@ -20,7 +20,7 @@ pub(super) fn answer<B>(
     let mut response = match request.uri().path() {
         READY_PATH => match site.check_ready() {
             Ok(()) => text_response(StatusCode::OK, "ready"),
-            Err(why) if is_own => text_response(StatusCode::SERVICE_UNAVAILABLE, &why),
+            Err(why) if is_own => text_response(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()),
             Err(_) => text_response(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
         },
         ROOT_PATH => {

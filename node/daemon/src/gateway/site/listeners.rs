@@ -16,7 +16,7 @@ use wattle_mesh_core::gateways::Endpoint;
 use wattle_mesh_net::WallClock;
 
 use super::certificate::SiteTls;
-use super::{Served, SiteGateway};
+use super::{Served, ServedEndpoint, SiteGateway};
 use crate::gateway::Entrance;
 
 /// Interval between two checks of a node that has endpoints.
@@ -182,8 +182,9 @@ impl Listeners {
         let certificate_problem = self.tls.follow(&self.site, &hosts, now);
 
         let endpoints = ways.into_iter().map(|(endpoint, listener)| {
-            let lacks = needs_certificate(&listener) && !self.tls.serves(&endpoint.hosts, now);
-            (endpoint, lacks.then(|| "it has no valid certificate".into()))
+            let lacks_certificate =
+                needs_certificate(&listener) && !self.tls.serves(&endpoint.hosts, now);
+            ServedEndpoint { endpoint, lacks_certificate }
         });
         let next = Served {
             checked: Some(Instant::now()),
