@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 use wattle_mesh_core::gateways::{Fitness, FitnessTracker, interface_for};
 use wattle_mesh_core::time::Time;
 use wattle_node_api::{FloatingAddresses, KeeperReport};
+use wattle_node_daemon::process::StopSignals;
 use wattle_node_local::data_dir::DataDir;
 
 use self::keepalived::Keepalived;
@@ -46,12 +46,10 @@ pub(super) struct KeepAddress {
 impl KeepAddress {
     pub(super) async fn run(self) -> Result<()> {
         let mut keepalived = Keepalived::new()?;
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let mut signals = StopSignals::new()?;
         let outcome = tokio::select! {
             outcome = self.follow(&mut keepalived) => outcome,
-            _ = terminate.recv() => Ok(()),
-            _ = interrupt.recv() => Ok(()),
+            _ = signals.next() => Ok(()),
         };
         keepalived.stop().await;
         outcome

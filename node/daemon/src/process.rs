@@ -12,6 +12,7 @@ mod threads;
 pub use credentials::{admit, join_offline};
 pub use launcher::{Launcher, end_with_parent};
 pub use lifecycle::{DEFAULT_PORT, Ended, UpOptions, run};
+pub use signals::StopSignals;
 
 /// The warning for whoever starts a node of an unoptimised build; `None` in any other build.
 pub const UNOPTIMIZED_WARNING: Option<&str> = if cfg!(unoptimized) {

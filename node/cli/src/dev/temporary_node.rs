@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
 use wattle_contracts::id::PublisherKey;
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::Client;
 use wattle_node_daemon::Readers;
+use wattle_node_daemon::process::StopSignals;
 
 use super::watchdog::Watchdog;
 use crate::node_process::NodeProcess;
@@ -59,7 +59,7 @@ impl TemporaryNode {
         values: &NodeValues,
         work: impl AsyncFnOnce(&Self) -> Result<()>,
     ) -> Result<Ended> {
-        let mut end = Signals::new()?;
+        let mut end = StopSignals::new()?;
         let folder = tempfile::Builder::new()
             .prefix(&format!("wattle-{verb}-"))
             .tempdir()
@@ -89,14 +89,14 @@ impl TemporaryNode {
         let worked = tokio::select! {
             // Ctrl-C also makes a build fail.
             biased;
-            () = end.next() => Ok(Ended::Interrupted),
+            _ = end.next() => Ok(Ended::Interrupted),
             worked = working => worked.map(|()| Ended::Finished),
         };
         wattle_project::stop_commands();
         // A second Ctrl-C does not wait for it.
         let stopped = tokio::select! {
             stopped = process.stop() => stopped,
-            () = end.next() => Ok(()),
+            _ = end.next() => Ok(()),
         };
         worked.and_then(|ended| stopped.map(|()| ended))
     }
@@ -109,28 +109,6 @@ impl TemporaryNode {
                 return Ok(Self { folder, data, http, client: process.client(), key: key.into() });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-}
-
-/// The signals that stop the process: Ctrl-C, termination by a supervisor, and a closed terminal.
-struct Signals([tokio::signal::unix::Signal; 3]);
-
-impl Signals {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self([
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        ]))
-    }
-
-    async fn next(&mut self) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The signals that stop a node.
+//! The signals that stop a node, or a command that runs beside one.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub(super) const INTERRUPT: &str = "SIGINT";
 const PICKUP_TIME: Duration = Duration::from_millis(10);
 
 /// The handlers of SIGINT, SIGTERM and SIGHUP.
-pub(super) struct StopSignals {
+pub struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
     /// A process that was started with nohup keeps running.
@@ -23,7 +23,7 @@ pub(super) struct StopSignals {
 
 impl StopSignals {
     /// Installs the handlers. Call it within a runtime.
-    pub(super) fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -33,7 +33,7 @@ impl StopSignals {
     }
 
     /// Waits for a signal, and returns its name.
-    pub(super) async fn next(&mut self) -> &'static str {
+    pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => INTERRUPT,
             _ = self.terminate.recv() => "SIGTERM",
