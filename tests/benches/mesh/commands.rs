@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 
 use crate::threads::Threads;
-use crate::{history, lines, replicas};
+use crate::{history, lines, replicas, typescript};
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
@@ -13,7 +13,7 @@ Measures all rows, or the named ones:
              adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
   history    copies history-sales restore import all-sites
   lines      tcp quiet quiet-30 thin satellite
-             replicas merge idle-stores new-replica backlog bundles hardened
+             replicas merge idle-stores new-replica backlog bundles hardened login hono address
 `results`, `history` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER, WATTLE_ETCD and WATTLE_LITESTREAM name the programs to compare with; else they are the system's.
@@ -47,7 +47,7 @@ const RESULTS: [&str; 23] = [
     "idle",
 ];
 
-const OTHER_ROWS: [&str; 3] = ["bundles", "hardened", "soak"];
+const OTHER_ROWS: [&str; 4] = ["address", "bundles", "hardened", "soak"];
 
 /// The mode of this process.
 pub(crate) enum Command {
@@ -91,6 +91,7 @@ impl Command {
                     &replicas::ROWS,
                     &history::ROWS,
                     &lines::ROWS,
+                    &typescript::ROWS,
                     &OTHER_ROWS,
                 ]
                 .concat()

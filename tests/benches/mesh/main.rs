@@ -6,6 +6,7 @@
 
 mod across;
 mod adapters;
+mod address;
 mod blobs;
 mod bodies;
 mod bundles;
@@ -59,6 +60,7 @@ mod syncs;
 mod telemetry;
 mod threads;
 mod timed;
+mod typescript;
 mod update;
 mod websockets;
 
@@ -181,6 +183,12 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("idle") {
         idle::measure(options, &mut report).await?;
     }
+    let mut scripted = Report::default();
+    typescript::measure(options, &mut scripted).await?;
+    let mut floating = Report::default();
+    if options.wants("address") {
+        address::measure(options, &mut floating).await?;
+    }
     let mut over_lines = Report::default();
     let lines = lines::measure(options, &mut over_lines);
     let path = places::root().join(RESULTS_FILE);
@@ -190,6 +198,8 @@ async fn measure(options: &Options) -> Result<()> {
         ("Hardening", hardening, options.measures_all(&["hardened"])),
         ("Bundles", carried, options.measures_all(&["bundles"])),
         ("History and copies", followed, options.measures_all(&history::ROWS)),
+        ("TypeScript", scripted, options.measures_all(&typescript::ROWS)),
+        ("A site's URL", floating, options.measures_all(&["address"])),
         ("Lines", over_lines, lines.is_ok() && options.measures_all(&lines::ROWS)),
     ] {
         println!("\n{}", report.tables(true));

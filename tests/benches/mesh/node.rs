@@ -157,6 +157,11 @@ impl Site {
         Ok(self.command(node, &["apply", &path.to_string_lossy()]))
     }
 
+    /// The path of a file, or of the data folder of the node `name`.
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
     /// The path of a guest that was signed for an app.
     pub(crate) fn signed(&self, guest: &str) -> PathBuf {
         self.folder.path().join(guest).with_extension("wasm")

@@ -2,11 +2,19 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use super::{Server, command};
 
 /// Starts nginx with `http` in the block of that name, which must listen on `port`. Paths are relative to `folder`.
 pub async fn start(folder: &Path, port: u16, http: &str) -> Server {
+    let mut nginx = command("nginx");
+    configure(&mut nginx, folder, http);
+    Server::start("nginx", nginx, folder, &[port]).await
+}
+
+/// Writes the configuration with `http` into `folder`, and adds the arguments for it to `nginx`.
+pub fn configure(nginx: &mut Command, folder: &Path, http: &str) {
     let text = format!(
         "daemon off;
 master_process off;
@@ -27,7 +35,5 @@ scgi_temp_path scgi;
     let file = folder.join("nginx.conf");
     fs::write(&file, text).unwrap();
 
-    let mut nginx = command("nginx");
     nginx.arg("-p").arg(folder).arg("-c").arg(file).args(["-e", "stderr"]);
-    Server::start("nginx", nginx, folder, &[port]).await
 }

@@ -26,6 +26,8 @@ const FOR_TESTS: &[(&str, &str)] = &[
 
 /// Servers and tools for the benchmark. With systemd, Debian's packages also start the servers as services.
 const FOR_BENCH: &[(&str, &str)] = &[
+    ("nginx", "nginx"),
+    ("npm", "npm"),
     ("pg_ctlcluster", "postgresql"),
     ("redis-server", "redis-server"),
     ("strace", "strace"),
@@ -42,6 +44,7 @@ const ETCD: &[(&str, &str)] = &[("etcd", "etcd-server")];
 /// tests that need them are skipped.
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("age", "age"),
+    ("certutil", "libnss3-tools"),
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("docker-registry", "docker-registry"),
@@ -49,6 +52,7 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("/usr/lib/python3/dist-packages/grpc/__init__.py", "python3-grpcio"),
     ("h2load", "nghttp2-client"),
     ("mosquitto", "mosquitto"),
+    ("mosquitto_pub", "mosquitto-clients"),
     ("nats-server", "nats-server"),
     ("nginx", "nginx"),
     // PostgreSQL's server is not in `PATH`, but this tool is installed with it.
