@@ -1,4 +1,4 @@
-//! What happens to each reading, from the PLC or a sensor.
+//! The handling of each reading, from the PLC or a sensor.
 
 use std::time::Duration;
 

@@ -5,10 +5,6 @@ import { userOf } from "./login.ts";
 
 export const live: Handler = {
   async open(connection, { headers }) {
-    // Any website can open a WebSocket. The route's `origins` can't list our own, which differs at each site.
-    const own = `${headers.get("x-forwarded-proto")}://${headers.get("x-forwarded-host")}`;
-    if (headers.get("origin") !== own) return { status: 403, reason: "the page is from another origin" };
-
     const user = await userOf(headers);
     if (!user) return { status: 401, reason: "log in first" };
     connection.join("tablets");
