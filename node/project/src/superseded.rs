@@ -1,4 +1,4 @@
-//! Recognizes files from the SDKs for Spin's own HTTP and Redis triggers, which preceded `wasi:http`.
+//! Recognizes the SDKs for Spin's own HTTP and Redis triggers, which preceded `wasi:http`.
 
 use std::fmt;
 
@@ -21,14 +21,37 @@ const SUCCESSORS: [(&str, &str, &str); 4] = [
     ("python", "Python", "the package `spin-sdk` and componentize-py"),
 ];
 
-/// The SDK of a file whose handler nodes don't call.
+/// The crate of Spin's file server. Apps have it as a prebuilt file, so advice to rebuild it would not help.
+const FILE_SERVER: &[u8] = b"spin_static_fs";
+
+/// The Go SDK's module paths before version 3.
+const GO_MODULES: [&str; 5] = [
+    "github.com/fermyon/spin/sdk/go",
+    "github.com/fermyon/spin/sdk/go/v2",
+    "github.com/fermyon/spin-go-sdk",
+    "github.com/spinframework/spin-go-sdk",
+    "github.com/spinframework/spin-go-sdk/v2",
+];
+
+/// The SDK of a component whose handler nodes don't call.
 #[derive(Debug)]
 pub(crate) struct SupersededSdk {
-    handler: &'static str,
+    evidence: Evidence,
     language: Option<String>,
     version: Option<String>,
     /// Whether the file describes its exports, so that others of them can be called.
     pub(crate) has_types: bool,
+}
+
+/// How a superseded SDK was recognized.
+#[derive(Debug)]
+enum Evidence {
+    /// The file exports this handler.
+    Export(&'static str),
+    /// The file is Spin's file server, and exports this handler.
+    FileServer(&'static str),
+    /// This part of the sources names the SDK.
+    Source(&'static str),
 }
 
 impl SupersededSdk {
@@ -50,30 +73,84 @@ impl SupersededSdk {
         let version = after("spin-sdk-version-").map(|version| version.replace('-', "."));
         // The published Go SDK lacks the exports that name it.
         let go = || GO_HANDLERS.iter().any(|name| exports.contains(name)).then_some("go");
+        let handler = typed.or_else(untyped)?;
+        let evidence = if bytes.windows(FILE_SERVER.len()).any(|part| part == FILE_SERVER) {
+            Evidence::FileServer(handler)
+        } else {
+            Evidence::Export(handler)
+        };
         Some(Self {
-            handler: typed.or_else(untyped)?,
+            evidence,
             language: after("spin-sdk-language-").or_else(go).map(Into::into),
             version: version.map(|version| version.escape_default().collect()),
             has_types: typed.is_some(),
         })
+    }
+
+    /// The SDK of an HTTP component that `command` has yet to build, if it is clearly a superseded one. `read` returns
+    /// a file of the command's folder.
+    pub(crate) fn of_sources(command: &str, read: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        let (language, source) = if command.contains("py2wasm") {
+            ("python", "build command")
+        } else if command.contains("js2wasm") {
+            ("javascript", "build command")
+        } else if command.contains("npm run build") {
+            let package: serde_json::Value = serde_json::from_str(&read("package.json")?).ok()?;
+            let script = package.pointer("/scripts/build")?.as_str()?;
+            script.contains("js2wasm").then_some(("javascript", "package.json"))?
+        } else if command.contains("tinygo") && !command.contains("wasip2") {
+            // Prereleases for `wasip2` have the same module paths, but export `wasi:http`.
+            let is_old = read("go.mod")?.split_whitespace().any(|word| GO_MODULES.contains(&word));
+            is_old.then_some(("go", "go.mod"))?
+        } else if command.contains("cargo") {
+            let cargo: toml::Table = toml::from_str(&read("Cargo.toml")?).ok()?;
+            let sdk = cargo.get("dependencies")?.get("spin-sdk")?;
+            let version = sdk.get("tag").or(sdk.get("version")).unwrap_or(sdk).as_str()?;
+            let major = version.trim_start_matches(['v', '=', '^', '~']).split('.').next()?;
+            matches!(major, "0" | "1").then_some(("rust", "Cargo.toml"))?
+        } else {
+            return None;
+        };
+        Some(Self {
+            evidence: Evidence::Source(source),
+            language: Some(language.into()),
+            version: None,
+            has_types: false,
+        })
+    }
+
+    /// This SDK, with the language of `sources` if its file names none.
+    pub(crate) fn named_by(self, sources: Option<Self>) -> Self {
+        Self { language: self.language.or(sources.and_then(|sdk| sdk.language)), ..self }
     }
 }
 
 impl fmt::Display for SupersededSdk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let known = SUCCESSORS.iter().find(|(name, ..)| self.language.as_deref() == Some(*name));
+        let version = self.version.as_ref().map(|one| format!(" {one}")).unwrap_or_default();
         let (sdk, successor) = match known {
-            Some((_, language, successor)) => (format!("Spin's {language} SDK"), *successor),
+            Some((_, language, next)) => (format!("Spin's {language} SDK{version}"), *next),
             None => ("an SDK for Spin 1".into(), "a current SDK of Spin"),
         };
-        let version = self.version.as_ref().map(|version| format!(" {version}"));
-        write!(
-            f,
-            "it was built with {sdk}{}, whose superseded export `{}` nodes don't call. Build it \
-             with {successor}, or port it to a project from `wattle new`",
-            version.filter(|_| known.is_some()).unwrap_or_default(),
-            self.handler
-        )
+        match self.evidence {
+            Evidence::FileServer(handler) => {
+                return write!(
+                    f,
+                    "it is the file server for Spin 1, whose superseded export `{handler}` nodes \
+                     don't call. Replace it with release 0.3.0 of `spin-fileserver`"
+                );
+            }
+            Evidence::Export(handler) => write!(
+                f,
+                "it was built with {sdk}, whose superseded export `{handler}` nodes don't call"
+            )?,
+            Evidence::Source(source) => write!(
+                f,
+                "its {source} names a superseded version of {sdk}, whose handler nodes don't call"
+            )?,
+        }
+        write!(f, ". Build it with {successor}, or port it to a project from `wattle new`")
     }
 }
 

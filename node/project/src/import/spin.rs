@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use toml::Value;
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{ConfigName, LocalName};
+use wattle_contracts::manifest::MAX_TEXT_FILE;
 use wattle_contracts::record::Grant;
 
 pub(super) use self::schema::App;
@@ -83,7 +84,6 @@ fn take_components(app: &mut App) -> Result<Vec<(String, Component)>, ImportErro
 /// Converts a component's source, build command and dependencies.
 fn code(draft: &mut Draft, name: &LocalName, component: &Component) -> Result<(), ImportError> {
     draft.component(name)?.wasm = location(draft, name, &component.source);
-    check_sdk(draft, name)?;
     if let Some(Build { command, workdir }) = &component.build {
         let command = match command {
             Commands::One(command) => command.clone(),
@@ -99,12 +99,20 @@ fn code(draft: &mut Draft, name: &LocalName, component: &Component) -> Result<()
         match component.source {
             _ if command.trim().is_empty() => {}
             Source::Path(_) => {
+                if command.split([' ', '=']).any(|word| word == "wasm32-wasi") {
+                    draft.note(
+                        name,
+                        "Rust 1.84 and later have no target `wasm32-wasi`: with those, change it \
+                         to `wasm32-wasip1` in `build` and `wasm`",
+                    );
+                }
                 let declared = draft.component(name)?;
                 (declared.source, declared.build) = (Some(workdir.into()), Some(command));
             }
             _ => draft.note(name, format!("a remote component has no `build`: run `{command}` in {workdir} before you deploy")),
         }
     }
+    check_sdk(draft, name)?;
     for (import, dependency) in &component.dependencies {
         let text = |key| dependency.get(key).and_then(Value::as_str);
         let source = match (text("path"), text("component")) {
@@ -132,13 +140,23 @@ fn code(draft: &mut Draft, name: &LocalName, component: &Component) -> Result<()
     Ok(())
 }
 
-/// Refuses a component that has been built with a superseded SDK. `deploy` checks those that it builds or downloads.
+/// Refuses a component of a superseded SDK. A built file decides; before the first build, the sources do. `deploy`
+/// checks the files that it builds or downloads.
 fn check_sdk(draft: &mut Draft, name: &LocalName) -> Result<(), ImportError> {
     let folder = draft.folder.clone();
     let component = draft.component(name)?;
     let has_route = component.config.contains_key(ConfigName::SPIN_ROUTES);
-    let file = read(&folder.join(&component.wasm), MAX_ARTIFACT);
-    match file.and_then(|file| SupersededSdk::of(&file)) {
+    let sources = component.source.as_ref().zip(component.build.as_ref());
+    let sources = sources.and_then(|(source, command)| {
+        SupersededSdk::of_sources(command, |file| {
+            String::from_utf8(read(&folder.join(source).join(file), MAX_TEXT_FILE)?).ok()
+        })
+    });
+    let sdk = match read(&folder.join(&component.wasm), MAX_ARTIFACT) {
+        Some(file) => SupersededSdk::of(&file).map(|sdk| sdk.named_by(sources)),
+        None => sources.filter(|_| has_route),
+    };
+    match sdk {
         // Some of these also export a Redis handler that nodes can call.
         Some(sdk) if has_route || !sdk.has_types => Err(ImportError::Superseded(name.clone(), sdk)),
         _ => Ok(()),
