@@ -54,6 +54,22 @@ export const standards = {
     equal("Ωa-1".replace(new RegExp("[^\\p{Lu}\\d]|\\p{N}", "gu"), ""), "Ω");
   },
 
+  specialForms() {
+    const rows = ["col·la", "colm", "fi", "ﬁ", "Fi", "IV", "Ⅳ", "TM", "™", "ил", "й\u0323а", "吉", "𠮷", "李"];
+    equal([...rows].reverse().sort(new Intl.Collator("en-US").compare), rows);
+  },
+
+  cases() {
+    const signs = [/k/iu.test("\u212a"), /^[a-z]+$/iu.test("ſ"), new RegExp("å", "iv").test("\u212b"), /^\w\b/iu.test("\u212a")];
+    equal(
+      [...signs, /𐐀/iu.test("𐐨"), /ი/i.test("Ი"), /[^\p{Lu}]/iu.test("a"), /k/i.test("\u212a")],
+      [...Array(6).fill(true), false, false],
+    );
+    equal([/(\S+)-\1/iu.exec("a \u212aი-kᲘ")?.[1], /k/iu.source], ["\u212aი", "k"]);
+    const empty = new RegExp("", "giv");
+    equal(["a𐐀".split(empty), "a𐐀".replace(empty, () => "-"), [..."ი𐐀".matchAll(empty)].length], [["a", "𐐀"], "-a-𐐀-", 3]);
+  },
+
   async cryptoModule() {
     equal([webcrypto.getRandomValues(new Uint8Array(32)).some(Boolean), webcrypto.randomUUID().length], [true, 36]);
     equal(hex(await webcrypto.subtle.digest("SHA-1", bytes(""))), "da39a3ee5e6b4b0d3255bfef95601890afd80709");

@@ -3,6 +3,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { relative, resolve } from "node:path";
 import { find, tabulate } from "../positions.js";
+import { transform } from "./literals.js";
 import { HASHING, bundlePrelude } from "./prelude.js";
 import { survey } from "./survey.js";
 import { warnings } from "./warnings.js";
@@ -39,6 +40,7 @@ function plugin(/** @type {string} */ project, /** @type {string | URL} */ world
   const builtins = new Map();
   return {
     name: "wattle",
+    transform,
 
     options({ plugins }) {
       for (const other of /** @type {Plugin[][]} */ (plugins).flat()) keepMappings(other);

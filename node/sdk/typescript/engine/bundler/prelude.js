@@ -7,7 +7,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { collation } from "./collation.js";
 import { intl } from "./intl.js";
 import { locate } from "./packages.js";
-import { casing, normalization, properties } from "./unicode.js";
+import { cases, casing, normalization, properties } from "./unicode.js";
 
 /** @import { Uses } from "./survey.js" */
 /** @typedef {[module: string, arguments?: unknown[]]} Part A module, and the arguments of its `install` if it has one. All imports run first. */
@@ -89,11 +89,12 @@ function* parts(/** @type {string} */ project, /** @type {Uses} */ uses) {
   if (uses.mentions("LowerCase")) yield ["./sigma.js", casing()];
   yield ["./locale-methods.js", []];
   yield* intl(project, uses);
-  if (reads("normalize", "localeCompare", "Collator")) yield ["./normalize.js", [normalization()]];
-  if (reads("localeCompare", "Collator")) yield ["./collator.js", [collation()]];
-
-  const classes = properties(strings);
-  if (Object.keys(classes).length > 0) yield ["./regexp.js", [classes]];
+  if (reads("normalize", "localeCompare", "Collator")) {
+    const tables = normalization();
+    yield ["./normalize.js", [tables]];
+    if (reads("localeCompare", "Collator")) yield ["./collator.js", [collation(), tables.ranks]];
+  }
+  if (uses.mentions("RegExp")) yield ["./regexp.js", [properties(strings), cases()]];
 
   if (uses.mentions("webcrypto")) yield ["./crypto/random.js", []];
   if (!reads("subtle") && !uses.mentions("subtle.")) return;

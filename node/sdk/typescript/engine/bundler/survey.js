@@ -80,7 +80,7 @@ function variablesOf(/** @type {Node} */ program) {
  * @param {Node} root
  * @param {(node: Node, parent: Node, field: string) => void} visit
  */
-function walk(root, visit) {
+export function walk(root, visit) {
   const pending = [root];
   for (let parent = pending.pop(); parent; parent = pending.pop()) {
     for (const [field, value] of Object.entries(parent)) {

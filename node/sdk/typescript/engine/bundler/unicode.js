@@ -4,6 +4,9 @@
 
 const LAST_CODE_POINT = 0x10ffff;
 
+/** The end of the planes that have letters with case. */
+const LAST_CASED = 0x1ffff;
+
 /** The combining marks that sort first and last. */
 const [FIRST_MARK, LAST_MARK] = ["\u0334", "\u0345"];
 
@@ -34,13 +37,26 @@ export function normalization() {
 }
 
 /**
- * The members of a character class for each property escape in `strings`, such as `p{L}`.
+ * The members of a character class for each property escape in `strings`, such as `p{L}`. Each `P` comes with its `p`.
  * @param {string[]} strings
  * @returns {Record<string, string>}
  */
 export function properties(strings) {
-  const escapes = new Set(strings.flatMap((text) => text.match(/(?<=\\)[pP]\{[\w=]+\}/g) ?? []));
+  const found = strings.flatMap((text) => text.match(/(?<=\\)[pP]\{[\w=]+\}/g) ?? []);
+  const escapes = new Set(found.flatMap((escape) => [escape, `p${escape.slice(1)}`]));
   return Object.fromEntries([...escapes].filter(isValid).map((escape) => [escape, members(new RegExp(`\\${escape}`, "u"))]));
+}
+
+/** @returns {import("../runtime/patterns.js").Cases} */
+export function cases() {
+  const characters = Array.from({ length: LAST_CASED + 1 }, (_, point) => String.fromCodePoint(point));
+  const letters = characters.filter((character) => /\p{Changes_When_Casemapped}/u.test(character));
+  const all = letters.join("");
+  const groupsWith = (/** @type {string} */ flags) => {
+    const groups = letters.map((letter) => all.match(new RegExp(letter, flags)) ?? []).filter((group) => group.length > 1);
+    return ` ${[...new Set(groups.map((group) => group.join("")))].join(" ")} `;
+  };
+  return { unicode: groupsWith("giu"), legacy: groupsWith("gi") };
 }
 
 /** The classes that decide whether a sigma ends a word: letters with case, and the characters that are skipped. */

@@ -1,14 +1,18 @@
-// `localeCompare` and `Intl.Collator` in the default order of Unicode. Another order is an error, but no text is.
+// `localeCompare` and `Intl.Collator` in the default order of Unicode. Another order is an error.
 
 import { define } from "./define.js";
 import { requestedOf } from "./locales.js";
-import { weigher } from "./weights.js";
+import { FIRST_LATE_ACCENT, weigher } from "./weights.js";
 
-/** The languages that use the default order. Canadian French compares accents backwards. */
-const LOCALES = /^(?!fr-CA|.*-u-)(und|de|en|fr|ga|id|it|ms|nl|pt|sw)(-|$)/i;
+/** @import { Order, Weights } from "./weights.js" */
 
-/** The levels that each sensitivity compares: letters, accents, forms and case. */
-const LEVELS = /** @type {Record<string, number[]>} */ ({ base: [0], accent: [0, 1], case: [0, 3], variant: [0, 1, 2] });
+/** The languages that use the default order. Canadian French compares accents backwards, and POSIX has the order of ASCII. */
+const LOCALES = /^(?!fr-(Latn-)?CA|.*-u-|.*-posix)(und|de|en|fr|ga|id|it|ms|nl|pt|sw)(-|$)/i;
+
+const [LETTERS, ACCENTS, FORMS, CASES] = [0, 1, 2, 3];
+
+/** @type {Record<string, number[]>} The levels that each sensitivity compares. */
+const LEVELS = { base: [LETTERS], accent: [LETTERS, ACCENTS], case: [LETTERS, CASES], variant: [LETTERS, ACCENTS, FORMS] };
 
 const DEFAULTS = {
   usage: "sort",
@@ -19,9 +23,12 @@ const DEFAULTS = {
   caseFirst: "false",
 };
 
-/** @param {import("./weights.js").Order} order */
-export function install(order) {
-  const weigh = weigher(order);
+/**
+ * @param {Order} order
+ * @param {Record<string, number>} classes The order of the combining classes.
+ */
+export function install(order, classes) {
+  const weigh = weigher(order, classes);
   define(String.prototype, {
     localeCompare(/** @type {unknown} */ other, /** @type {any} */ locales, /** @type {any} */ options) {
       return collator(weigh, locales, options).compare(String(this), other);
@@ -29,7 +36,7 @@ export function install(order) {
   });
   // As in the standard, it works with and without `new`.
   function Collator(/** @type {any} */ locales, /** @type {any} */ options) {
-    return Object.assign(Object.create(Collator.prototype), collator(weigh, locales, options));
+    return Object.assign(Object.create((new.target ?? Collator).prototype), collator(weigh, locales, options));
   }
   define(globalThis, { Intl: globalThis.Intl ?? {} });
   define(Intl, { Collator });
@@ -50,8 +57,8 @@ export function collator(weigh, locales, options = {}) {
     numeric: Boolean(options.numeric),
   };
   const levels = Object.hasOwn(LEVELS, resolved.sensitivity) && LEVELS[resolved.sensitivity];
-  const unsupported = /** @type {const} */ (["usage", "ignorePunctuation", "collation", "caseFirst"]).find(
-    (key) => String(options[key] ?? DEFAULTS[key]) !== String(DEFAULTS[key]),
+  const unsupported = /** @type {const} */ (["usage", "ignorePunctuation", "collation", "caseFirst"]).find((key) =>
+    key === "ignorePunctuation" ? options[key] : String(options[key] ?? DEFAULTS[key]) !== DEFAULTS[key],
   );
   if (!levels || unsupported) {
     const key = unsupported ?? "sensitivity";
@@ -62,13 +69,23 @@ export function collator(weigh, locales, options = {}) {
     compare(/** @type {unknown} */ a, /** @type {unknown} */ b) {
       if (a === b) return 0;
       const [first, second] = [weigh(String(a), resolved.numeric), weigh(String(b), resolved.numeric)];
-      return levels.reduce((order, level) => order || compareLevel(first[level], second[level]), 0);
+      const order = levels.reduce((order, level) => (order === 0 ? compareLevel(first, second, level) : order), 0);
+      if (!Number.isNaN(order)) return order;
+      throw new RangeError(
+        `the engine can't order "${a}" and "${b}", which differ only in overlapping ligatures: compare their NFKD forms`,
+      );
     },
   };
 }
 
-function compareLevel(/** @type {number[]} */ first, /** @type {number[]} */ second) {
+/** The order at one level. It is `NaN` if it depends on weights that are known only among the variants of one spelling. */
+function compareLevel(/** @type {Weights} */ a, /** @type {Weights} */ b, /** @type {number} */ level) {
+  const [first, second] = [a.levels[level], b.levels[level]];
+  const overlaps = (/** @type {number} */ index) => a.origins[index] && b.origins[index] && a.origins[index] !== b.origins[index];
   const shared = Math.min(first.length, second.length);
-  for (let index = 0; index < shared; index++) if (first[index] !== second[index]) return Math.sign(first[index] - second[index]);
+  for (let index = 0; index < shared; index++) {
+    if (level === ACCENTS && first[index] >= FIRST_LATE_ACCENT && second[index] >= FIRST_LATE_ACCENT && overlaps(index)) return NaN;
+    if (first[index] !== second[index]) return level === FORMS && overlaps(index) ? NaN : Math.sign(first[index] - second[index]);
+  }
   return Math.sign(first.length - second.length);
 }

@@ -4,71 +4,116 @@
  * @typedef {object} Order
  * @property {number[]} runs For each run of letters, ordered by code point: its first code point, its length and its first rank.
  * @property {string} marks The accents in ascending order.
- * @property {Record<string, string>} variants Other characters, each with its tier and the letters and marks that it sorts as.
- * @property {Record<string, string>} composed The decompositions that sort as one character.
+ * @property {Record<string, string>} variants Other characters, as the letters and marks that they sort as, each after its weight.
+ * @property {Record<string, number>} excesses The variants that sort just after that spelling, with their order among its others.
+ * @property {Record<string, string>} contractions The sequences that sort as other characters.
  * @property {string} digits The decimal digits of all scripts.
+ * @property {number} numbers The rank of numbers among the letters, if they are compared by value.
  */
-/** @typedef {[letters: number[], accents: number[], forms: number[], cases: number[]]} Weights */
+/**
+ * @typedef {object} Weights
+ * @property {[letters: number[], accents: number[], forms: number[], cases: number[]]} levels
+ * @property {string[]} origins For each accent and form of a variant with an excess: its offset in the variant, and the spelling.
+ */
 
-/** A tier is a character that orders the forms of a letter, such as `a`, `ª` and `A`. Its code is odd for upper case. */
-export const FIRST_TIER = 0x30;
+/** The code of the lowest weight. A weight is twice the rank of a form, such as `a`, `ª` or `A`, plus one for upper case. */
+export const FIRST_WEIGHT = 0x30;
 
-/** Noncharacters that stand for the accents of `æ`, `ß` or `’`, which follow all marks. */
-export const LATE_ACCENTS = Array.from({ length: 32 }, (_, index) => String.fromCharCode(0xfdd0 + index));
+/** The part that stands for the accent of `æ`, `ß` or `’`. It follows all marks, and its weight is its rank. */
+export const LATE_ACCENT = "\uffff";
 
-/** Characters without a rank follow all others, in the order of their code points. */
-const UNRANKED = 0x110000;
+/** The letter that stands for all unassigned and private characters, which sort by code point. */
+export const UNASSIGNED = "\ue000";
 
-/** Thai and Lao write these vowels before their consonant, and sort them after it. */
-const LEADING_VOWEL = /([\u0e40-\u0e44](?=[\u0e01-\u0e2e])|[\u0ec0-\u0ec4](?=[\u0e81-\u0eae]))(.)/g;
+/** The weight of the first late accent, which is above that of each mark. */
+export const FIRST_LATE_ACCENT = 0x10000;
 
-/** @returns {(text: string, isNumeric: boolean) => Weights} */
-export function weigher(/** @type {Order} */ { runs, marks, variants, composed, digits }) {
-  const decompositions = Object.keys(composed).sort((a, b) => b.length - a.length);
-  const contraction = new RegExp(decompositions.join("|"), "g");
-  const accentRanks = new Map([...marks, ...LATE_ACCENTS].map((mark, index) => [mark, index + 1]));
+/** Maximum number of digits that are compared as one number. */
+const MOST_DIGITS = 254;
+
+/**
+ * @param {Order} order
+ * @param {Record<string, number>} classes The order of the combining classes. Other characters are starters.
+ * @returns {(text: string, isNumeric: boolean) => Weights}
+ */
+export function weigher({ runs, marks, variants, excesses, contractions, digits, numbers }, classes) {
+  const contract = contractor(contractions, classes);
+  const accentRanks = new Map([...marks].map((mark, index) => [mark, index + 1]));
   const numberOrCharacter = new RegExp(`([${digits}]+)|[^]`, "gu");
+  const unassigned = Number(rankOf(UNASSIGNED.charCodeAt(0), runs));
+  const letterRank = (/** @type {number} */ point) => rankOf(point, runs) ?? unassigned + (point - UNASSIGNED.charCodeAt(0)) / 2 ** 22;
   // Most text is ASCII, which then needs no search.
-  const asciiRanks = Array.from({ length: 128 }, (_, point) => rankOf(point, runs));
+  const asciiRanks = Array.from({ length: 128 }, (_, point) => letterRank(point));
+
+  /** @type {(part: string, weight: number, weights: Weights) => void} */
+  function addPart(part, weight, { levels: [letters, accents, forms, cases] }) {
+    const accent = accentRanks.get(part);
+    accents.push(accent ?? 0);
+    forms.push(weight >> 1);
+    if (accent) return;
+    const point = Number(part.codePointAt(0));
+    letters.push(asciiRanks[point] ?? letterRank(point));
+    cases.push(weight % 2);
+  }
 
   /** @type {(character: string, weights: Weights) => void} */
-  function addCharacter(character, [letters, accents, forms, cases]) {
-    const variant = variants[character];
-    const tier = variant ? variant.charCodeAt(0) : FIRST_TIER;
-    for (const part of variant ? variant.slice(1) : character) {
-      const [point, accent] = [Number(part.codePointAt(0)), accentRanks.get(part)];
-      accents.push(accent ?? 0);
-      forms.push(accent ? FIRST_TIER : tier);
-      if (accent) continue;
-      letters.push(asciiRanks[point] ?? rankOf(point, runs));
-      cases.push(tier % 2);
+  function addCharacter(character, weights) {
+    if (variants[character] === undefined) return addPart(character, 0, weights);
+    const [, accents, forms] = weights.levels;
+    const start = forms.length;
+    const codes = [...variants[character]];
+    for (let index = 0; index < codes.length; index += 2) {
+      const weight = codes[index].charCodeAt(0) - FIRST_WEIGHT;
+      if (codes[index + 1] !== LATE_ACCENT) {
+        addPart(codes[index + 1], weight, weights);
+      } else {
+        accents.push(FIRST_LATE_ACCENT + weight);
+        forms.push(0);
+      }
     }
+    if (!excesses[character]) return;
+    forms[forms.length - 1] += excesses[character] / 1024;
+    const spelling = codes.filter((_, index) => index % 2 === 1).join("");
+    for (let index = start; index < forms.length; index++) weights.origins[index] = `${index - start} ${spelling}`;
   }
 
   /** @type {(number: string, weights: Weights) => void} */
-  function addNumber(number, [letters, accents, forms, cases]) {
-    const value = Array.from(number, (digit) => variants[digit]?.[1] ?? digit)
-      .join("")
-      .replace(/^0+/, "");
-    letters.push(asciiRanks[0x30] - 0.5, value.length);
-    for (const digit of value) letters.push(Number(digit));
-    accents.push(0);
-    forms.push(FIRST_TIER);
-    cases.push(0);
+  function addNumber(number, { levels: [letters, accents, forms, cases] }) {
+    let rest = Array.from(number, (digit) => variants[digit]?.[1] ?? digit).join("");
+    while (rest) {
+      rest = rest.replace(/^0+(?!$)/, "");
+      const value = rest.slice(0, MOST_DIGITS);
+      rest = rest.slice(MOST_DIGITS);
+      letters.push(numbers, value.length, ...Array.from(value, Number));
+      for (const level of [accents, forms, cases]) level.push(0);
+    }
   }
 
   return (text, isNumeric) => {
     /** @type {Weights} */
-    const weights = [[], [], [], []];
-    const units = /[^\0-\x7f]/.test(text)
-      ? text
-          .normalize("NFD")
-          .replace(contraction, (parts) => composed[parts])
-          .replace(LEADING_VOWEL, "$2$1")
-      : text;
+    const weights = { levels: [[], [], [], []], origins: [] };
+    const units = /[^\0-\x7f]/.test(text) ? contract(text.normalize("NFD")) : text;
     if (isNumeric) for (const [token, number] of units.matchAll(numberOrCharacter)) (number ? addNumber : addCharacter)(token, weights);
     else for (const character of units) addCharacter(character, weights);
     return weights;
+  };
+}
+
+/** Replaces the contractions in a decomposed text. A mark also joins across those of a lower class, as in `и`, a dot below and a breve. */
+function contractor(/** @type {Order["contractions"]} */ contractions, /** @type {Record<string, number>} */ classes) {
+  const heads = new Set(Object.keys(contractions).map((sequence) => [...sequence][0]));
+  return (/** @type {string} */ text) => {
+    const characters = [...text];
+    for (let start = 0; start < characters.length; start++) {
+      if (!heads.has(characters[start])) continue;
+      for (let next = start + 1; next < characters.length; next++) {
+        const isReachable = next === start + 1 || classes[characters[next - 1]] < classes[characters[next]];
+        if (isReachable && contractions[characters[start] + characters[next]]) characters[start] += characters.splice(next--, 1);
+        else if (!classes[characters[next]]) break;
+      }
+      characters[start] = contractions[characters[start]] ?? characters[start];
+    }
+    return characters.join("");
   };
 }
 
@@ -81,5 +126,5 @@ function rankOf(/** @type {number} */ point, /** @type {number[]} */ runs) {
     else if (offset >= runs[3 * middle + 1]) low = middle + 1;
     else return runs[3 * middle + 2] + offset;
   }
-  return UNRANKED + point;
+  return undefined;
 }

@@ -95,6 +95,14 @@ test("a sigma at the end of a word has its own lower case", async (context) => {
     assert.equal(runInNewContext(`${engine} ${prelude}; text.${method}()`, { text }), text.toLowerCase());
 });
 
+test("only the regular expressions that the engine gets wrong become calls", async (context) => {
+  const main = "export const all = (): RegExp[] => { return [/k/iu, /é/i, /(.)\\1/gi, /./v, /k/i, /é/u]; };\nconst unused = /s/iu;";
+  const { code } = await bundle(context, { "src/main.ts": main });
+  const own = code.slice(code.indexOf("__wattle.traceErrors"));
+  assert.deepEqual(own.match(/(?<=new globalThis\.RegExp\().*"(?=\))/g), ['"k", "iu"', '"é", "i"', '"(.)\\\\1", "gi"', '".", "v"']);
+  assert.match(own, /\/k\/i,\s+\/é\/u/);
+});
+
 test("a locale method that the build has not seen throws instead of ignoring its arguments", async (context) => {
   const { code } = await bundle(context, { "src/main.ts": "export {};" });
   const prelude = code.slice(0, code.indexOf("__wattle.traceErrors"));

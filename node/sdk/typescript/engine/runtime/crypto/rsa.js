@@ -8,7 +8,7 @@ import { HASH_SIZES, algorithms, concat, digest, failure, fromBase64, fromHex, h
 /** The identifier `rsaEncryption`, without parameters. */
 const IDENTIFIER = "06092a864886f70d0101010500";
 
-/** What precedes a hash in a signature of PKCS #1 v1.5: the start of a `DigestInfo` in DER. */
+/** The prefix of a hash in a signature of PKCS #1 v1.5: the start of a `DigestInfo` in DER. */
 const PREFIXES = /** @type {Record<string, string>} */ ({
   "SHA-1": "3021300906052b0e03021a05000414",
   "SHA-256": "3031300d060960864801650304020105000420",
