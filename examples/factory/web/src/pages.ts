@@ -40,11 +40,13 @@ export function overviewPage(overview: Overview): Html {
 function plantSection({ latest, alarms, recipe }: Overview): Html {
   return html`<h1>Temperatures</h1>
     <p id="connection" role="status">Connecting</p>
-    ${latest.map(({ sensor, celsius }) => html`<p>${sensor}: <output id="sensor-${sensor}">${celsius}</output> °C</p>`)}
-    ${recipe && html`<p>Recipe: ${recipe.name} at ${recipe.celsius} °C</p>`}
-    ${alarms.map(({ id, sensor, celsius }) => html`<form method="post" action="/acknowledge">
-      Alarm: ${sensor} has reached ${celsius} °C <button name="id" value="${id}">Acknowledge</button>
-    </form>`)}
+    <section id="plant">
+      ${latest.map(({ sensor, celsius }) => html`<p>${sensor}: <output id="sensor-${sensor}">${celsius}</output> °C</p>`)}
+      ${recipe && html`<p>Recipe: ${recipe.name} at ${recipe.celsius} °C</p>`}
+      ${alarms.map(({ id, sensor, celsius }) => html`<form method="post" action="/acknowledge">
+        Alarm: ${sensor} has reached ${celsius} °C <button name="id" value="${id}">Acknowledge</button>
+      </form>`)}
+    </section>
     <script type="module" src="/live.js"></script>`;
 }
 
@@ -78,13 +80,25 @@ async function reconnect() {
   else setTimeout(reconnect, 1000);
 }
 
-new WebSocket(location.origin.replace("http", "ws") + "/live").onmessage = ({ data }) => {
-  const { sensor, celsius, alarm } = JSON.parse(data);
+async function refresh() {
+  const response = await fetch("/", { signal: AbortSignal.timeout(3000) });
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  document.getElementById("plant").replaceChildren(...page.getElementById("plant").children);
+}
+
+async function show({ sensor, celsius, alarm }) {
   const output = document.getElementById("sensor-" + sensor);
-  if (alarm || !output) return location.reload();
-  output.textContent = celsius;
+  if (alarm || !output) await refresh();
+  else output.textContent = celsius;
   connection.textContent = "Live";
   expectReading();
-};
+}
+
+// Updates run in turn, so that a slow refresh overwrites no newer reading. After a failed one none runs, and the watchdog reconnects.
+let updates = Promise.resolve();
+const socket = new WebSocket(location.origin.replace("http", "ws") + "/live");
+// A reading or an alarm may have come between the page and the connection.
+socket.onopen = () => (updates = updates.then(refresh));
+socket.onmessage = ({ data }) => (updates = updates.then(() => show(JSON.parse(data))));
 expectReading();
 `;
