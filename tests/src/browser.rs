@@ -1,5 +1,6 @@
 //! Headless Chromium, driven by the DevTools protocol over a pipe, so that no port is opened.
 
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use crate::paths;
+use crate::network::Place;
 use crate::wait::{PATIENCE, eventually, holds, within};
+use crate::{command, paths};
 
 /// The program's name, for `requirement::programs`.
 pub const PROGRAM: &str = "chromium";
@@ -35,8 +37,25 @@ impl Browser {
     /// Starts an isolated browser.
     pub async fn start() -> Self {
         let profile = tempfile::tempdir().expect("there is a folder for temporary files");
+        Self::start_with(Command::new("sh"), profile).await
+    }
+
+    /// Starts an isolated browser in `place`, whose user has installed the certificate `root` with `certutil`.
+    pub async fn start_at(place: &Place, root: &Path) -> Self {
+        let home = tempfile::tempdir().expect("there is a folder for temporary files");
+        let database = home.path().join(".pki/nssdb");
+        std::fs::create_dir_all(&database).expect("the folder may be written to");
+        let mut install = Command::new("certutil");
+        install.args(["-A", "-n", "root", "-t", "C,,", "-i"]).arg(root).arg("-d").arg(database);
+        command::run(install).await.ok();
+
+        let mut shell = Command::from(place.command(Path::new("sh")));
+        shell.env("HOME", home.path());
+        Self::start_with(shell, home).await
+    }
+
+    async fn start_with(mut command: Command, profile: TempDir) -> Self {
         // It reads commands from file descriptor 3, and writes responses to 4.
-        let mut command = Command::new("sh");
         command.args(["-c", "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null", "sh", PROGRAM]);
         command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run"]);
         command.args([
@@ -87,11 +106,27 @@ impl Browser {
 
     /// The value of an expression in the page.
     pub async fn value(&mut self, expression: &str) -> Value {
+        self.try_value(expression).await.unwrap_or_else(|error| panic!("{expression}: {error}"))
+    }
+
+    /// Like [`Self::value`], for a page that may be loading.
+    pub async fn try_value(&mut self, expression: &str) -> Result<Value, String> {
         let question =
             json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
-        let answer = self.ask("Runtime.evaluate", question).await;
-        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer:#}");
-        answer["result"]["value"].clone()
+        let answer = self.try_ask("Runtime.evaluate", question).await?;
+        holds(answer["exceptionDetails"].is_null(), &answer)?;
+        Ok(answer["result"]["value"].clone())
+    }
+
+    /// Fills in the form that has this `action`, and clicks its button.
+    pub async fn submit(&mut self, action: &str, fields: &[(&str, &str)]) {
+        let script = format!(
+            "{{ const form = document.querySelector('form[action=\"{action}\"]');
+               for (const [name, value] of {}) form.elements.namedItem(name).value = value;
+               form.querySelector('button').click(); }}",
+            json!(fields)
+        );
+        self.value(&script).await;
     }
 
     /// Presses a key, such as `Enter`, for the element that has the focus.
@@ -163,6 +198,10 @@ impl Browser {
     }
 
     async fn ask(&mut self, method: &str, parameters: Value) -> Value {
+        self.try_ask(method, parameters).await.unwrap_or_else(|error| panic!("{method}: {error}"))
+    }
+
+    async fn try_ask(&mut self, method: &str, parameters: Value) -> Result<Value, String> {
         self.asked += 1;
         let mut command = json!({ "id": self.asked, "method": method, "params": parameters });
         if !self.session.is_empty() && !method.starts_with("Browser.") {
@@ -181,8 +220,8 @@ impl Browser {
                 self.requests.extend(url.map(Into::into));
             }
             if answer["id"] == self.asked {
-                assert!(answer["error"].is_null(), "{method}: {answer:#}");
-                return answer["result"].take();
+                holds(answer["error"].is_null(), &answer)?;
+                return Ok(answer["result"].take());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Manifests: those of the examples, changed where a test needs it.
+//! Manifests: those of the examples and the guests, changed where a test needs it.
 
 use std::path::{Path, PathBuf};
 
@@ -10,9 +10,12 @@ use crate::paths;
 pub struct ManifestText(String);
 
 impl ManifestText {
-    /// The unmodified manifest of an example.
+    /// The unmodified manifest of an example, or of an app in `tests/guests/apps`.
     pub fn of_example(name: &str) -> Self {
-        let path = paths::in_repository(&format!("examples/{name}/app.toml"));
+        let mut path = paths::in_repository(&format!("tests/guests/apps/{name}.toml"));
+        if !path.exists() {
+            path = paths::in_repository(&format!("examples/{name}/app.toml"));
+        }
         let text = std::fs::read_to_string(&path);
         let text = text.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         // Tests use the components that `cargo xtask guests` has built from these sources.

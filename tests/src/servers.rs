@@ -3,6 +3,7 @@
 //! The submodules have the command lines of servers that several tests use.
 
 pub mod garage;
+pub mod modbus;
 pub mod mosquitto;
 pub mod nats;
 pub mod nginx;
@@ -24,6 +25,7 @@ use tokio::time::{sleep, timeout};
 
 pub use self::postgres::Postgres;
 pub use self::tinyproxy::Tinyproxy;
+use crate::network::Place;
 use crate::ports;
 use crate::process::Process;
 use crate::requirement::left_out;
@@ -54,6 +56,24 @@ impl Server {
     /// another one. The server must stay in the foreground.
     pub async fn start(name: &str, command: Command, folder: &Path, ports: &[u16]) -> Self {
         Self::start_with(Signal::KILL, name, command, folder, ports).await
+    }
+
+    /// [`Self::start`] in a place of a test network, where any `port` is free. The server must listen on that place's address.
+    pub async fn start_at(
+        place: &Place,
+        name: &str,
+        command: &Command,
+        folder: &Path,
+        port: u16,
+    ) -> Self {
+        let mut inside = place.command(Path::new(command.get_program()));
+        inside.args(command.get_args());
+        inside.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+
+        let server = Self::start(name, inside, folder, &[]).await;
+        let connect = async || place.tcp_socket().connect((place.address(), port).into()).await;
+        server.until(&format!("listen on port {port}"), connect).await;
+        server
     }
 
     /// [`Self::start`] for a server that needs `kill_signal` in order to end its own children.

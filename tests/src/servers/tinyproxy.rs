@@ -1,10 +1,10 @@
 //! Tinyproxy, in a network namespace.
 
 use std::fs;
-use std::net::{SocketAddrV4, TcpStream};
+use std::net::SocketAddrV4;
 use std::path::Path;
 
-use super::Server;
+use super::{Server, command};
 use crate::network::Place;
 use crate::ports;
 
@@ -23,11 +23,9 @@ impl Tinyproxy {
         let settings = "BasicAuth shop secret\nLogLevel Critical\n";
         fs::write(&file, format!("Port {}\n{settings}", address.port())).unwrap();
 
-        let mut command = place.command(Path::new("tinyproxy"));
-        command.args(["-d", "-c"]).arg(file);
-        // Its port can be reached only from within the namespace.
-        let server = Server::start("tinyproxy", command, folder, &[]).await;
-        server.until("listen", async || place.enter(|| TcpStream::connect(address))).await;
+        let mut proxy = command("tinyproxy");
+        proxy.args(["-d", "-c"]).arg(file);
+        let server = Server::start_at(place, "tinyproxy", &proxy, folder, address.port()).await;
         Self { address, _server: server }
     }
 

@@ -124,7 +124,7 @@ async fn run_in(folder: &Path, args: &[&str]) -> String {
     to_its_end(wattle).await
 }
 
-async fn to_its_end(mut command: Command) -> String {
+pub(crate) async fn to_its_end(mut command: Command) -> String {
     command.stdin(Stdio::null()).kill_on_drop(true);
     // The tests' build settings must not affect a user's project.
     for name in ["RUSTC_WORKSPACE_WRAPPER", "CLIPPY_ARGS", "CARGO_TARGET_DIR", "RUSTFLAGS"] {
@@ -137,7 +137,7 @@ async fn to_its_end(mut command: Command) -> String {
     said.into_owned()
 }
 
-fn path() -> std::ffi::OsString {
+pub(crate) fn path() -> std::ffi::OsString {
     let tools = paths::tools().into_iter();
     let programs = tools.flat_map(|folder| [folder.join("go/bin"), folder.join("ziglang")]);
     let programs = programs.chain([paths::in_repository("target/tools/node/bin")]);

@@ -28,7 +28,7 @@ pub(super) struct Machine {
     pub(super) proxy: Option<String>,
     home: PathBuf,
     /// The home folder with the admin's keys, which every command but `wattle up` uses.
-    admin_home: PathBuf,
+    pub(super) admin_home: PathBuf,
     node: Option<Pid>,
 }
 

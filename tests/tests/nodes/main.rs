@@ -45,6 +45,7 @@ mod encrypted_backups;
 mod exactly_once;
 mod examples;
 mod exit_status;
+mod factory;
 mod fallback;
 mod file_moves;
 mod followers;

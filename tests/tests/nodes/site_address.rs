@@ -73,6 +73,13 @@ pub(crate) async fn echoes(
     holds(answer.stdout == "hello", answer)
 }
 
+/// Starts what the package's service `wattle-address` runs, for the node with `data`. Its files go to `folder`.
+pub(crate) fn start_keeper(place: &Place, data: &Path, folder: &Path) -> Process {
+    let mut command = place.command(&paths::wattle());
+    command.args(["node", "keep-address", "--data"]).arg(data).env("RUNTIME_DIRECTORY", folder);
+    Process::start(command, &folder.join(format!("keeper-{}.log", place.address())))
+}
+
 async fn gateway_of(node: &TestNode) -> Value {
     let all: Value = node.verb(["site", "gateways", "--json"]).await.json();
     let own = all["nodes"].as_array().unwrap().iter().find(|one| one["node"] == node.id());
@@ -120,10 +127,7 @@ impl Shop {
     }
 
     fn keeper(&self, till: usize) -> Process {
-        let mut command = self.places[till].command(&paths::wattle());
-        command.args(["node", "keep-address", "--data"]).arg(self.tills[till].data());
-        command.env("RUNTIME_DIRECTORY", self.mesh.folder());
-        Process::start(command, &self.mesh.folder().join(format!("keeper-{till}.log")))
+        start_keeper(&self.places[till], self.tills[till].data(), self.mesh.folder())
     }
 
     async fn serves(&self, host: &str, address: &str) {

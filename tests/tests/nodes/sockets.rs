@@ -3,7 +3,6 @@
 use std::fs::{self, Permissions};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,20 +10,11 @@ use tokio::net::UdpSocket;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::network::Network;
 use wattle_tests::requirement::{left_out, mounts, networks};
-use wattle_tests::servers::{Postgres, Server};
+use wattle_tests::servers::{Postgres, modbus};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, http, paths, ports};
 
 const PING: &str = "ok(\"ping\")";
-
-/// A Modbus TCP server with three holding registers, on the port in its argument.
-const MODBUS_SERVER: &str = "
-import sys
-from pymodbus.datastore import ModbusSequentialDataBlock, ModbusServerContext, ModbusSlaveContext
-from pymodbus.server import StartTcpServer
-device = ModbusSlaveContext(hr=ModbusSequentialDataBlock(0, [215, 0, 7]), zero_mode=True)
-StartTcpServer(context=ModbusServerContext(device), address=('127.0.0.1', int(sys.argv[1])))
-";
 
 /// A TCP echo server.
 struct Echo {
@@ -99,9 +89,11 @@ async fn driver_libraries_reach_postgres_and_modbus_and_a_message_waits_for_its_
     const TEST: &str =
         "driver_libraries_reach_postgres_and_modbus_and_a_message_waits_for_its_server";
     let mesh = TestMesh::new().await;
-    let pymodbus = paths::tools().into_iter().find(|tool| tool.join("pymodbus").is_dir());
-    let (Some(pymodbus), Some(postgres)) = (pymodbus, Postgres::start(mesh.folder()).await) else {
-        return left_out(TEST, "it needs PostgreSQL and pymodbus: `cargo xtask setup`");
+    if !modbus::is_installed(TEST) {
+        return;
+    }
+    let Some(postgres) = Postgres::start(mesh.folder()).await else {
+        return left_out(TEST, "it needs PostgreSQL: `cargo xtask setup`");
     };
     let (database, plc) = (postgres.port(), ports::tcp().port());
     let node = mesh.node("a").args(["--outbox-tries", "1"]).start().await;
@@ -125,9 +117,7 @@ async fn driver_libraries_reach_postgres_and_modbus_and_a_message_waits_for_its_
         holds(outbox.contains("connection-refused"), outbox)
     })
     .await;
-    let mut server = Command::new("python3");
-    server.env("PYTHONPATH", pymodbus).args(["-c", MODBUS_SERVER, &plc.to_string()]);
-    let _server = Server::start("modbus", server, mesh.folder(), &[plc]).await;
+    let _server = modbus::start(mesh.folder(), plc, &[215, 0, 7]).await;
     eventually("the message is handled", PATIENCE, async || {
         let seen = node.verb(["logs", "plant/dialer"]).await.ok();
         holds(node.metrics().await.counter("messages_handled") == 1, seen)

@@ -24,6 +24,7 @@ const ONLY_WITH_ALL: &[(&str, &[&str])] = &[
             // Other languages.
             "_in_c_",
             "_in_go_",
+            "factory::",
             "projects_in_python",
             "python_sdk",
             "script_",

@@ -1,4 +1,4 @@
-//! The example `chat` in Chromium.
+//! The guest `chat` in Chromium.
 
 use wattle_tests::browser::{self, Browser};
 use wattle_tests::manifest::ManifestText;
