@@ -13,6 +13,7 @@ use crate::engine::{
     Code, Engine, EngineError, IsWanted, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT, Urgency,
 };
 use crate::interface_names::InterfaceNames;
+use crate::producers::has_one_fetch_event;
 use crate::value;
 
 /// The largest component that is compiled, in bytes. Python's are near 28 MB.
@@ -34,6 +35,7 @@ struct Inner {
     files: Option<Arc<Files>>,
     line_table: Option<Arc<LineTable>>,
     built_in: BuiltInAdapters,
+    answers_once: bool,
 }
 
 /// An interface that a component imports or exports.
@@ -238,6 +240,8 @@ impl Component {
                 files,
                 line_table: LineTable::of(bytes).map(Arc::new),
                 built_in,
+                answers_once: has_one_fetch_event(bytes)
+                    || adapters.iter().any(|adapter| has_one_fetch_event(&adapter.file)),
             }),
         })
     }
@@ -261,6 +265,11 @@ impl Component {
     /// Whether it handles HTTP requests.
     pub fn answers_http(&self) -> bool {
         self.exports().iter().any(|export| export.contract.is_http_handler())
+    }
+
+    /// Whether an instance can answer only one HTTP request.
+    pub(crate) fn answers_once(&self) -> bool {
+        self.inner.answers_once
     }
 
     /// The interfaces that it exports.

@@ -20,6 +20,7 @@ mod http_body;
 pub mod http_heads;
 mod interface_names;
 mod limits;
+mod producers;
 mod state;
 mod trap;
 pub mod value;

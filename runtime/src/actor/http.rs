@@ -133,6 +133,9 @@ impl Actor {
         };
         let in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
+        if self.component.answers_once() {
+            seat.end_after_call();
+        }
         let longest = self.shared.limits.streaming;
         let deadline = seat.state()?.deadline();
         let deadline =

@@ -161,6 +161,11 @@ impl Seat {
         State::of(self.store.data_mut())
     }
 
+    /// Makes the present call the instance's last.
+    pub(super) fn end_after_call(&mut self) {
+        self.calls_left = 1;
+    }
+
     /// The error of a call of `function` that failed in this seat.
     pub(super) fn failure(&self, function: &str, error: &wasmtime::Error) -> CallError {
         self.state().map_or_else(CallError::from, |state| trap::failure(state, function, error))

@@ -34,6 +34,23 @@ async fn text(actor: &Actor, path: &str) -> (StatusCode, String) {
 }
 
 #[tokio::test]
+async fn an_instance_of_the_javascript_engine_gets_no_second_request() {
+    let section = b"\0\x29\x09producers\x01\x0cprocessed-by\x01\x0eComponentizeJS\0";
+    for (tail, kept) in [(&[][..], 1), (section, 0)] {
+        let engine = engine();
+        let hello = component(&engine, &[&guest_bytes("hello")[..], tail].concat());
+        let limits = Limits { reuse: 1000, ..Limits::default() };
+        let hello = actor_with(&hello, "shop/hello", &Node::new(), limits).unwrap();
+        assert_eq!(text(&hello, "/").await.0, StatusCode::OK);
+        eventually(Duration::from_secs(10), || hello.in_flight() == 0).await;
+        assert_eq!(hello.measures().instances, 1);
+
+        assert_eq!(text(&hello, "/").await.0, StatusCode::OK);
+        assert_eq!(hello.measures().instances, 2 - kept);
+    }
+}
+
+#[tokio::test]
 async fn a_request_gets_its_response() {
     let (engine, node) = (engine(), Node::new());
     let hello = actor(&guest(&engine, "hello"), "shop/hello", &node);

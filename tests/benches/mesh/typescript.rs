@@ -14,7 +14,7 @@ use wattle_tests::process::Process;
 use crate::commands::Options;
 use crate::hello::CONNECTIONS;
 use crate::load::{self, Exchange, Expected};
-use crate::node::{Node, Site, run, wait};
+use crate::node::{Site, run, wait};
 use crate::places;
 use crate::report::{Comparison, Report, Target};
 use crate::statistics::{Latencies, grouped, median, micros, nanos_since};
@@ -64,43 +64,26 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         return Ok(());
     }
     eprintln!("TypeScript");
-    let folder = tempfile::tempdir()?;
+    let folder = places::on_disk("project")?;
     let project = folder.path().join("bench");
     build(&project)?;
 
-    let served = Served::start(&project, APP).await?;
+    let site = Site::at(places::on_disk("typescript")?)?;
+    // The same code as by default, without the first seconds on that of the baseline compiler.
+    let node = site.start_with("a", &["--http", "127.0.0.1:0", "--no-baseline-compiler"]).await?;
+    site.sign(&project.join("build/service.wasm"), "service")?;
+    site.apply(&node, APP, &[])?;
+    let address = node.http().await?;
+    set_up(address).await?;
+
     if options.wants("login") {
-        login(options, served.address, report).await?;
+        login(options, address, report).await?;
     }
     if options.wants("hono") {
-        let reusing = APP.replace("uses =", "limits = { reuse = 1000 }\nuses =");
-        let reusing = Served::start(&project, &reusing).await?;
         let (_workerd, peer) = start_workerd(&project).await?;
-        route(options, [served.address, reusing.address, peer], report).await?;
+        route(options, [address, peer], report).await?;
     }
     Ok(())
-}
-
-/// A node that serves the app.
-struct Served {
-    address: SocketAddr,
-    _node: Node,
-    _site: Site,
-}
-
-impl Served {
-    async fn start(project: &Path, manifest: &str) -> Result<Self> {
-        let site = Site::at(places::on_disk("typescript")?)?;
-        // The same code as by default, without the first seconds on the baseline compiler's.
-        let node =
-            site.start_with("a", &["--http", "127.0.0.1:0", "--no-baseline-compiler"]).await?;
-        site.sign(&project.join("build/service.wasm"), "service")?;
-        site.apply(&node, manifest, &[])?;
-
-        let address = node.http().await?;
-        set_up(address).await?;
-        Ok(Self { address, _node: node, _site: site })
-    }
 }
 
 fn build(project: &Path) -> Result<()> {
@@ -175,10 +158,10 @@ struct Speed {
     rates: Vec<f64>,
 }
 
-/// Measures the route on a node with the defaults, on one that reuses instances, and on workerd.
-async fn route(options: &Options, servers: [SocketAddr; 3], report: &mut Report) -> Result<()> {
+/// Measures the route on a node, and on workerd.
+async fn route(options: &Options, servers: [SocketAddr; 2], report: &mut Report) -> Result<()> {
     let (rounds, time) = options.pick((5, Duration::from_secs(2)), (1, Duration::from_millis(300)));
-    let mut speeds: [Speed; 3] = Default::default();
+    let mut speeds: [Speed; 2] = Default::default();
     for round in 0..=rounds {
         for (server, speed) in servers.into_iter().zip(&mut speeds) {
             let single = load::put(server, ITEM, 1, time).await?;
@@ -190,34 +173,21 @@ async fn route(options: &Options, servers: [SocketAddr; 3], report: &mut Report)
         }
     }
 
-    let [fresh, reusing, theirs] = speeds;
-    for (ours, of_one, of_many) in [
-        (
-            fresh,
-            "a Hono route with one query, p50 (workerd)",
-            "a Hono route with one query, 32 connections, requests per second (workerd)",
-        ),
-        (
-            reusing,
-            "the route with `reuse = 1000`, p50 (workerd)",
-            "the route with `reuse = 1000`, requests per second (workerd)",
-        ),
-    ] {
-        report.compare(Comparison {
-            what: of_one,
-            ours: micros(ours.single.p50()),
-            theirs: micros(theirs.single.p50()),
-            found: Some(ours.single.p50() / theirs.single.p50()),
-            target: Target::AtMost(1.0),
-        });
-        let (ours, theirs) = (median(&ours.rates), median(&theirs.rates));
-        report.compare(Comparison {
-            what: of_many,
-            ours: grouped(ours),
-            theirs: grouped(theirs),
-            found: Some(ours / theirs),
-            target: Target::AtLeast(1.0),
-        });
-    }
+    let [ours, theirs] = speeds;
+    report.compare(Comparison {
+        what: "a Hono route with one query, p50 (workerd)",
+        ours: micros(ours.single.p50()),
+        theirs: micros(theirs.single.p50()),
+        found: Some(ours.single.p50() / theirs.single.p50()),
+        target: Target::AtMost(1.0),
+    });
+    let (ours, theirs) = (median(&ours.rates), median(&theirs.rates));
+    report.compare(Comparison {
+        what: "a Hono route with one query, 32 connections, requests per second (workerd)",
+        ours: grouped(ours),
+        theirs: grouped(theirs),
+        found: Some(ours / theirs),
+        target: Target::AtLeast(1.0),
+    });
     Ok(())
 }
