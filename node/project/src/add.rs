@@ -32,7 +32,7 @@ pub struct Addition {
     pub component: Option<LocalName>,
     /// The provider to use or create. By default, it is named after the capability.
     pub provider: Option<LocalName>,
-    /// The hosts and ports that sockets may reach.
+    /// The hosts and ports that outgoing requests or sockets may reach.
     pub hosts: Vec<String>,
 }
 
@@ -74,8 +74,11 @@ pub enum AddError {
         /// The contract that is needed.
         contract: &'static str,
     },
-    /// Sockets lack their hosts, or hosts are given for something else.
-    #[error("`sockets` and --host go together, as in: wattle add sockets --host db.example:5432")]
+    /// Outgoing requests or sockets lack their hosts, or hosts are given for something else.
+    #[error(
+        "--host goes with `http` (outgoing requests) or `sockets`, which both need it, as in `wattle \
+         add http --host erp.example` or `wattle add sockets --host db.example:5432`"
+    )]
     Hosts,
     /// A provider is named, but none is needed.
     #[error("these capabilities have no provider: leave out --provider")]
@@ -114,7 +117,12 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
     let has_sql =
         capabilities.iter().any(|one| matches!(one, Capability::Sql | Capability::Outbox));
     let interfaces = part.interfaces();
-    interfaces.restore_packages().map_err(|why| uneditable(&interfaces.folder, why))?;
+    let restored = if part.language == Language::Rust && !capabilities.contains(&Capability::Wit) {
+        interfaces.replace_links()
+    } else {
+        interfaces.restore_packages(part.language)
+    };
+    let is_restored = restored.map_err(|why| uneditable(&interfaces.folder, why))?;
     let mut edits = Edits::default();
     let app = manifest::edit(&mut edits, &project.manifest, part, addition)?.app;
     if part.language == Language::Rust {
@@ -134,7 +142,11 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
             _ => {}
         }
     }
-    let changed = write(edits, &project)?;
+    let mut changed = write(edits, &project)?;
+    let deps = interfaces.folder.strip_prefix(root).unwrap_or(&interfaces.folder).join("deps");
+    if is_restored && !changed.contains(&deps) {
+        changed.push(deps);
+    }
     Ok(Added { app, component: part.component.clone(), language: part.language, changed })
 }
 

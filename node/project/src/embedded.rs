@@ -13,13 +13,19 @@ pub(crate) const WASI_LICENSE: &str = include_str!("../../../contracts/wit/LICEN
 /// The version of the embedded WASI packages.
 pub(crate) const WASI: &str = "0.2.12";
 
+/// The version of WASI that JavaScript's engine needs. Its packages are the embedded ones with this number.
+const JAVASCRIPT_WASI: &str = "0.2.10";
+
+/// The versions in which the WASI packages can be copied.
+pub(crate) const WASI_VERSIONS: [&str; 2] = [JAVASCRIPT_WASI, WASI];
+
 /// The SDK's folder in a project, except in Python.
 pub(crate) const SDK_FOLDER: &str = "wattle-sdk";
 
 /// The newest version of WASI that a language's toolchain supports.
 pub(crate) fn wasi_version(language: Language) -> &'static str {
     match language {
-        Language::TypeScript | Language::JavaScript => "0.2.10",
+        Language::TypeScript | Language::JavaScript => JAVASCRIPT_WASI,
         _ => WASI,
     }
 }

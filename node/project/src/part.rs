@@ -106,6 +106,18 @@ impl Part {
         }
     }
 
+    /// Copies the WIT packages that its world needs and `wit/deps` lacks, and returns whether there was one.
+    pub fn restore_packages(&self) -> Result<bool, BuildError> {
+        let interfaces = self.interfaces();
+        // These may get packages from elsewhere, and a second copy would be an error.
+        let restored = if self.command.is_some() || self.language == Language::Rust {
+            interfaces.replace_links()
+        } else {
+            interfaces.restore_packages(self.language)
+        };
+        restored.map_err(|why| BuildError::File { path: interfaces.folder, why })
+    }
+
     /// Builds the component and writes it to the path in the manifest. The previous file stays in
     /// place during the build.
     pub fn build(&self, on_line: &mut dyn FnMut(BuildLine)) -> Result<Built, BuildError> {
@@ -117,8 +129,8 @@ impl Part {
         if self.wasm.exists() && !self.wasm.is_file() {
             return Err(file(&self.wasm)(io::Error::other("it is not a regular file; remove it")));
         }
+        self.restore_packages()?;
         let interfaces = self.interfaces();
-        interfaces.restore_packages().map_err(file(&interfaces.folder))?;
         let before = fs::read(&self.wasm).ok();
         let scratch = self.scratch();
         fs::create_dir_all(&scratch).map_err(file(&scratch))?;
@@ -131,6 +143,12 @@ impl Part {
             fs::read(&made).map_err(file(&made))
         });
         let _ = fs::remove_dir_all(&scratch);
+        if made.is_err() && interfaces.restorable_package(self.language).is_some() {
+            on_line(BuildLine::Output(format!(
+                "note: wit/deps lacks packages. To copy them: wattle add wit --component {}",
+                self.component
+            )));
+        }
         let made = made?;
         let interfaces = Some(interfaces).filter(|interfaces| interfaces.folder.is_dir());
         let component = componentize(&made, interfaces.as_ref())

@@ -157,6 +157,10 @@ impl<'a> Session<'a> {
 
     /// Builds the components that were edited. Returns whether there were any.
     pub(crate) async fn build(&mut self, project: &Project) -> Result<bool> {
+        // During the build, the copies would count as an edit, and cause another.
+        for part in &project.parts {
+            part.restore_packages()?;
+        }
         let before = snapshot(project);
         if before.iter().all(|(name, files)| self.sources.edited(name, files).is_none()) {
             return Ok(false);

@@ -32,7 +32,7 @@ pub(crate) struct NodeValues {
 
 /// A running temporary node.
 pub(crate) struct TemporaryNode {
-    /// The folder that is deleted afterwards.
+    /// The temporary folder, which is deleted afterwards.
     pub(crate) folder: PathBuf,
     /// The node's data folder, within that.
     pub(crate) data: PathBuf,
@@ -43,7 +43,7 @@ pub(crate) struct TemporaryNode {
     pub(super) key: Arc<SigningKey>,
 }
 
-/// How the work on a temporary node has ended.
+/// The outcome of the work on a temporary node.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Ended {
     Finished,

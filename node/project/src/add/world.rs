@@ -8,6 +8,8 @@ use walkdir::WalkDir;
 use wit_bindgen_core::wit_parser::{WorldItem, WorldKey};
 
 use super::{AddError, Capability, Edits, edits, uneditable};
+use crate::wit::folder_name;
+pub(super) use crate::wit::split;
 use crate::{Interfaces, Part, embedded, wit};
 
 /// The package that is copied only for its own capabilities. It would rename the bindings of its first version.
@@ -112,20 +114,6 @@ pub(super) fn copy_all(edits: &mut Edits, part: &Part, capabilities: &[Capabilit
     let has_second = imports.any(|id| folder_name(id) == SECOND_MESSAGING);
     let present = World::read(&part.interfaces()).map(|world| world.packages).unwrap_or_default();
     copy_packages(edits, part, &present, |package| has_second || package != SECOND_MESSAGING);
-}
-
-/// Splits `wasi:io/poll@0.2.12` into its package, interface and version. A missing part is empty.
-pub(super) fn split(id: &str) -> (&str, &str, &str) {
-    let (path, version) = id.split_once('@').unwrap_or((id, ""));
-    let (package, name) =
-        path.split_once('/').unwrap_or(if path.contains(':') { (path, "") } else { ("", path) });
-    (package, name, version)
-}
-
-/// The folder of a package or an interface: `wasi-io-0.2.12`.
-fn folder_name(id: &str) -> String {
-    let (package, _, version) = split(id);
-    format!("{}-{version}", package.replace(':', "-"))
 }
 
 /// The project's version of WASI. With a second one, its streams would be of different types.
