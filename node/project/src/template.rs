@@ -171,10 +171,13 @@ mod tests {
                 let made = create(&folder.path().join("hello"), template, language).unwrap();
                 let names: BTreeSet<_> = made.files.iter().collect();
                 assert_eq!(names.len(), made.files.len(), "{template} {language}");
+                let mut has_node_test = false;
                 for file in &made.files {
                     let text = fs::read_to_string(made.folder.join(file)).unwrap();
                     assert!(!text.contains("{{"), "{}", file.display());
+                    has_node_test |= text.contains("WATTLE_TEST_URL");
                 }
+                assert!(has_node_test, "{template} {language}");
                 let inside = made.folder.join(made.files.last().unwrap());
                 let project = Project::find(inside.parent().unwrap()).unwrap();
                 assert!(project.manifest.ends_with("hello/app.toml"));

@@ -68,7 +68,8 @@ impl TestCommand {
         let folder = part.folder.as_path();
         let own = match part.language {
             Language::Rust => vec![Self::new(folder, "cargo", ["test"])],
-            Language::Go => vec![Self::new(folder, "go", ["test", "./..."])],
+            // A result from Go's cache would reach no component.
+            Language::Go => vec![Self::new(folder, "go", ["test", "-count=1", "./..."])],
             Language::Python => Self::unittest(folder),
             Language::TypeScript | Language::JavaScript | Language::AssemblyScript => {
                 Self::npm(if folder.join("package.json").is_file() { folder } else { root })
@@ -150,8 +151,8 @@ mod tests {
     fn each_source_folder_with_tests_has_the_command_of_its_language() {
         for (language, expected) in [
             (Language::Rust, &["greeter: cargo test", "web: cargo test"][..]),
-            (Language::Go, &["greeter: go test ./...", "web: go test ./..."]),
-            (Language::C, &["greeter: make test"]),
+            (Language::Go, &["greeter: go test -count=1 ./...", "web: go test -count=1 ./..."]),
+            (Language::C, &["greeter: make test", "web: make test"]),
             (Language::AssemblyScript, &[": npm install --no-fund --no-audit", ": npm test"]),
         ] {
             let folder = tempfile::tempdir().unwrap();
@@ -166,6 +167,7 @@ mod tests {
         let made = create(&folder.path().join("hello"), Template::Messages, Language::Python);
         let root = made.unwrap().folder;
         assert_eq!(commands(&root), [": python3 -m unittest"]);
+        fs::remove_file(root.join("test_handler.py")).unwrap();
         fs::create_dir(root.join("tests")).unwrap();
         fs::rename(root.join("test_note.py"), root.join("tests/test_note.py")).unwrap();
         assert_eq!(commands(&root), [": python3 -m unittest discover tests"]);

@@ -253,3 +253,47 @@ async fn a_project_in_typescript_python_and_rust_passes_its_tests_on_a_node() {
         assert!(said.contains(&format!("plant/{component} got 1 call\n")), "{said}");
     }
 }
+
+/// Runs `wattle test` in a new project, which succeeds only if a test reaches a component.
+async fn passes_its_tests(template: &str, language: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    run_in(folder.path(), &["new", "hello", "--template", template, "--lang", language]).await;
+    let project = folder.path().join("hello");
+    if language == "python" {
+        let install = "python3 -m venv .venv && .venv/bin/pip install -r requirements.txt";
+        let mut shell = Command::new("sh");
+        shell.args(["-c", install]).current_dir(&project);
+        to_its_end(shell).await;
+    }
+    // A repository need not keep the packages that Wattle has.
+    if language != "rust" {
+        std::fs::remove_dir_all(project.join("wit/deps")).unwrap();
+    }
+    assert!(run_in(&project, &["test"]).await.ends_with("all tests passed\n"));
+}
+
+#[tokio::test]
+async fn new_projects_in_c_pass_their_tests_on_a_node() {
+    let test = "new_projects_in_c_pass_their_tests_on_a_node";
+    if has(test, &["zig", "clang"]) && has(test, &["make"]) && has(test, &["curl"]) {
+        for template in ["http", "http-keyvalue", "messages", "calls"] {
+            passes_its_tests(template, "c").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn new_projects_in_other_languages_pass_their_tests_on_a_node() {
+    let test = "new_projects_in_other_languages_pass_their_tests_on_a_node";
+    if opted_in(test, WITH_ENGINES) && ["go", "npm", "python3"].iter().all(|one| has(test, &[one]))
+    {
+        for language in ["go", "assemblyscript", "rust", "typescript", "python"] {
+            passes_its_tests("messages", language).await;
+        }
+        for (template, language) in
+            [("calls", "go"), ("http-keyvalue", "go"), ("calls", "assemblyscript")]
+        {
+            passes_its_tests(template, language).await;
+        }
+    }
+}

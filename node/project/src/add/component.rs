@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use toml_edit::{Array, Table, value};
-use wattle_contracts::id::LocalName;
+use wattle_contracts::id::{AppName, LocalName};
 use wattle_contracts::manifest::Manifest;
 
 use super::toml_file::TomlFile;
@@ -43,11 +43,11 @@ pub struct AddedComponent {
 pub fn add_component(start: &Path, new: &NewComponent) -> Result<AddedComponent, AddError> {
     let project = Project::find(start)?;
     let (root, mut edits) = (project.folder(), Edits::default());
-    let handles = declare(&mut edits, &project.manifest, new)?;
+    let (app, handles) = declare(&mut edits, &project.manifest, new)?;
     let folder = root.join(new.name.as_str());
     check_folder(&folder, new)?;
 
-    let mut files = sources_of(new, &handles)?;
+    let mut files = sources_of(new, &app, &handles)?;
     let is_member = new.language == Language::Rust && cargo::has_workspace(&edits, root);
     if is_member {
         // The workspace has the only target folder, and the only copy of the SDK.
@@ -64,8 +64,12 @@ pub fn add_component(start: &Path, new: &NewComponent) -> Result<AddedComponent,
     Ok(AddedComponent { handles, changed: super::write(edits, &project)? })
 }
 
-/// Edits the manifest, and returns what the component handles.
-fn declare(edits: &mut Edits, path: &Path, new: &NewComponent) -> Result<String, AddError> {
+/// Edits the manifest, and returns the app's name and what the component handles.
+fn declare(
+    edits: &mut Edits,
+    path: &Path,
+    new: &NewComponent,
+) -> Result<(AppName, String), AddError> {
     let parse = |file: &TomlFile| {
         Manifest::parse("the edited manifest", &file.text()).map_err(|why| uneditable(path, why))
     };
@@ -107,7 +111,7 @@ fn declare(edits: &mut Edits, path: &Path, new: &NewComponent) -> Result<String,
     }
     parse(&file)?;
     file.save(edits);
-    Ok(handles)
+    Ok((manifest.app, handles))
 }
 
 /// A path that takes requests from no route but a catch-all.
@@ -137,7 +141,11 @@ fn check_folder(folder: &Path, new: &NewComponent) -> Result<(), AddError> {
 }
 
 /// The template's files, without those of a whole project, and adapted to the component's name and what it handles.
-fn sources_of(new: &NewComponent, handles: &str) -> Result<Vec<(String, String)>, AddError> {
+fn sources_of(
+    new: &NewComponent,
+    app: &AppName,
+    handles: &str,
+) -> Result<Vec<(String, String)>, AddError> {
     let name = new.name.as_str();
     let old = if new.template == Template::Messages { "handler" } else { "service" };
     let mut files = template::files_of(new.template, new.language)?;
@@ -156,8 +164,9 @@ fn sources_of(new: &NewComponent, handles: &str) -> Result<Vec<(String, String)>
             }
             _ if *file == old_module => *file = format!("{module}.py"),
             // The test that runs on a node.
-            _ if text.contains("ROUTE") && text.contains("WATTLE_TEST_URL") => {
-                *text = text.replacen("= \"/\"", &format!("= \"{handles}/\""), 1);
+            _ if text.contains("WATTLE_TEST_URL") => {
+                *text = text.replacen("\"/\"", &format!("\"{handles}/\""), 1);
+                *text = text.replace("{{name}}/handler", &format!("{app}/{name}"));
             }
             _ => {}
         }
@@ -226,8 +235,14 @@ mod tests {
             assert_eq!((added.component, added.language), (new.name, language));
         }
         assert!(root.join("in-python/in_python.py").is_file());
-        let test = fs::read_to_string(root.join("in-rust/src/node_test.rs")).unwrap();
-        assert!(test.contains("\"/in-rust/\""), "{test}");
+        for (file, target) in [
+            ("in-rust/src/node_test.rs", "\"/in-rust/\""),
+            ("in-go/node_test.go", "\"/in-go/\""),
+            ("in-c/test/node.sh", "logs hello/in-c "),
+        ] {
+            let test = fs::read_to_string(root.join(file)).unwrap();
+            assert!(test.contains(target), "{test}");
+        }
     }
 
     #[test]

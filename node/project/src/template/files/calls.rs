@@ -74,12 +74,14 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             http::GO_GREETING.with(GREETS).at(GREETER),
             http::GO.with(ANSWERS).at(WEB),
             http::GO_HTTP.with(ANSWERS).at(WEB),
+            http::GO_TEST.at(WEB),
         ],
         Language::C => vec![
-            files!("calls/c": "README.md", "greeter/src/greeter.c", "web/src/web.c"),
-            http::C.at(GREETER),
+            files!("calls/c": "README.md", "greeter/src/greeter.c", "web/src/web.c", "web/Makefile"),
+            http::C.with(&[("\tsh test/node.sh\n", "")]).at(GREETER),
             http::C_GREETING.with(GREETS).at(GREETER),
             http::C_HTTP.with(ANSWERS).at(WEB),
+            http::C_TEST.at(WEB),
         ],
         Language::AssemblyScript => vec![
             files!(
@@ -91,6 +93,8 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             http::ASSEMBLYSCRIPT_GREETING.with(GREETS).at(GREETER),
             http::ASSEMBLYSCRIPT.with(ANSWERS).at(WEB),
             http::ASSEMBLYSCRIPT_HTTP.with(ANSWERS).at(WEB),
+            // The only script `test` runs in this folder.
+            http::ASSEMBLYSCRIPT_TEST.at(GREETER),
         ],
         Language::Other => return None,
     };

@@ -35,6 +35,9 @@ pub(super) const JAVASCRIPT_TEST: Group = Group::new(&[("src/service.test.js", S
 pub(super) const TYPESCRIPT_TEST: Group = Group::new(&[("src/service.test.ts", SERVICE_TEST)]);
 pub(super) const PYTHON_TEST: Group = files!("http/python": "test_service.py");
 pub(super) const RUST_TEST: Group = files!("http/rust": "src/node_test.rs");
+pub(super) const GO_TEST: Group = files!("http/go": "node_test.go");
+pub(super) const C_TEST: Group = files!("http/c": "test/node.sh");
+pub(super) const ASSEMBLYSCRIPT_TEST: Group = Group::new(&[("test/service.test.js", SERVICE_TEST)]);
 
 /// `wasi:http` and its dependencies.
 pub(super) const WASI_HTTP: Group = Group::wit(&[
@@ -78,15 +81,19 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             PYTHON_HTTP,
             PYTHON_TEST,
         ],
-        Language::Go => vec![files!("http/go": "README.md", "main.go"), GO, GO_GREETING, GO_HTTP],
-        Language::C => vec![files!("http/c": "README.md", "src/service.c"), C, C_GREETING, C_HTTP],
+        Language::Go => {
+            vec![files!("http/go": "README.md", "main.go"), GO, GO_GREETING, GO_HTTP, GO_TEST]
+        }
+        Language::C => {
+            vec![files!("http/c": "README.md", "src/service.c"), C, C_GREETING, C_HTTP, C_TEST]
+        }
         Language::AssemblyScript => vec![
             files!("http/assemblyscript": "README.md", "assembly/service.ts"),
             ASSEMBLYSCRIPT,
             ASSEMBLYSCRIPT_PACKAGE,
             ASSEMBLYSCRIPT_GREETING,
             ASSEMBLYSCRIPT_HTTP,
-            Group::new(&[("test/service.test.js", SERVICE_TEST)]),
+            ASSEMBLYSCRIPT_TEST,
         ],
         Language::Other => return None,
     };

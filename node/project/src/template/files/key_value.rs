@@ -45,7 +45,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
         Language::Go => vec![
             files!(
                 "http-keyvalue/go": "README.md", "keyvalue/keyvalue.go", "main.go", "report/report.go",
-                "report/report_test.go",
+                "report/report_test.go", "node_test.go",
             ),
             http::GO,
             http::GO_HTTP,
@@ -53,7 +53,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
         Language::C => vec![
             files!(
                 "http-keyvalue/c": "README.md", "src/report.c", "src/report.h", "src/service.c",
-                "test/report.c",
+                "test/report.c", "test/node.sh",
             ),
             http::C.with(REPORT),
             http::C_HTTP,

@@ -14,10 +14,13 @@ const HANDLER: &[(&str, &str)] = &[
     ("greeting", "note"),
 ];
 
+/// The test that publishes a message on a node.
+const HANDLER_TEST: &str = template!("messages/handler.test.js");
+
 pub(super) fn of(language: Language) -> Option<Vec<Group>> {
     let mut groups = match language {
         Language::Rust => vec![
-            files!("messages/rust": "README.md", "src/lib.rs"),
+            files!("messages/rust": "README.md", "src/lib.rs", "src/node_test.rs"),
             cargo_toml!("messages/rust": "Cargo.toml"),
             RUST_GITIGNORE,
             RUST_SDK,
@@ -27,27 +30,31 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
                 "messages/javascript": "README.md", "src/handler.js", "src/note.js", "src/note.test.js",
             ),
             http::JAVASCRIPT.with(HANDLER),
+            Group::new(&[("src/handler.test.js", HANDLER_TEST)]),
         ],
         Language::TypeScript => vec![
             files!(
                 "messages/typescript": "README.md", "src/handler.ts", "src/note.test.ts", "src/note.ts",
             ),
             http::TYPESCRIPT.with(HANDLER),
+            Group::new(&[("src/handler.test.ts", HANDLER_TEST)]),
         ],
         Language::Python => vec![
             files!("messages/python": "README.md", "handler.py", "note.py", "test_note.py"),
+            files!("messages/python": "test_handler.py"),
             http::PYTHON,
         ],
         Language::Go => vec![
             files!(
                 "messages/go": "README.md", "main.go", "messaging/messaging.go", "note/note.go",
-                "note/note_test.go",
+                "note/note_test.go", "node_test.go",
             ),
             http::GO.with(HANDLER),
         ],
         Language::C => vec![
             files!(
                 "messages/c": "README.md", "src/handler.c", "src/note.c", "src/note.h", "test/note.c",
+                "test/node.sh",
             ),
             http::C.with(HANDLER),
         ],
@@ -58,6 +65,7 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
             ),
             http::ASSEMBLYSCRIPT.with(HANDLER),
             http::ASSEMBLYSCRIPT_PACKAGE.with(HANDLER),
+            Group::new(&[("test/handler.test.js", HANDLER_TEST)]),
         ],
         Language::Other => return None,
     };

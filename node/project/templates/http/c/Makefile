@@ -3,5 +3,6 @@ test:
 	mkdir -p build
 	$(CC) -Wall -Wextra -o build/test test/greeting.c src/greeting.c
 	build/test
+	sh test/node.sh
 
 .PHONY: test

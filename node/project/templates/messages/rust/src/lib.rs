@@ -1,5 +1,8 @@
 //! Handles messages.
 
+#[cfg(test)]
+mod node_test;
+
 use wattle_sdk::messages::{self, Message};
 use wattle_sdk::{Result, log};
 
