@@ -36,6 +36,20 @@ pub fn open(name: &str) -> Result<Database> {
 
 impl Database {
     /// Runs `work` in a transaction, which commits if it returns `Ok` and no statement has failed.
+    ///
+    /// `work` may return any error that an [`Error`] converts into. A closure that ends in `Ok(…)` leaves that type open, so
+    /// name it with `-> Result<_>`. Otherwise a `?` after the call fails with "type annotations needed" (E0283).
+    ///
+    /// ```no_run
+    /// use wattle_sdk::{Result, sql};
+    ///
+    /// sql::open("default")?.transaction(|tx| -> Result<_> {
+    ///     tx.execute("DELETE FROM readings WHERE sensor = $1", ["oven"])?;
+    ///     tx.execute("INSERT INTO readings (sensor, value) VALUES ($1, $2)", ("oven", 20.0))?;
+    ///     Ok(())
+    /// })?;
+    /// # Ok::<(), wattle_sdk::Error>(())
+    /// ```
     pub fn transaction<T, E: From<Error>>(
         &self,
         work: impl FnOnce(&Executor) -> Result<T, E>,
