@@ -190,8 +190,6 @@ function lastFitting(/** @type {string[]} */ parts, /** @type {(part: string) =>
 function runsOf(/** @type {string[]} */ letters) {
   const points = letters.map((letter) => Number(letter.codePointAt(0)));
   const starts = [...points.keys()].filter((rank) => points[rank] !== points[rank - 1] + 1);
-  return starts
-    .map((rank, index) => [points[rank], (starts[index + 1] ?? points.length) - rank, rank])
-    .sort(([a], [b]) => a - b)
-    .flat();
+  const lengths = starts.map((rank, index) => (starts[index + 1] ?? points.length) - rank);
+  return starts.map((rank, index) => String.fromCodePoint(points[rank], FIRST_WEIGHT + lengths[index])).join("");
 }

@@ -2,7 +2,7 @@
 
 /**
  * @typedef {object} Order
- * @property {number[]} runs For each run of letters, ordered by code point: its first code point, its length and its first rank.
+ * @property {string} runs The letters in ascending order, as runs of code points: the first letter, and the length as a weight.
  * @property {string} marks The accents in ascending order.
  * @property {Record<string, string>} variants Other characters, as the letters and marks that they sort as, each after its weight.
  * @property {Record<string, number>} excesses The variants that sort just after that spelling, with their order among its others.
@@ -28,6 +28,10 @@ export const UNASSIGNED = "\ue000";
 /** The weight of the first late accent, which is above that of each mark. */
 export const FIRST_LATE_ACCENT = 0x10000;
 
+/** Bounds of the rank and the length of a run. */
+const RANKS = 2 ** 18;
+const LENGTHS = 2 ** 15;
+
 /** Maximum number of digits that are compared as one number. */
 const MOST_DIGITS = 254;
 
@@ -40,8 +44,9 @@ export function weigher({ runs, marks, variants, excesses, contractions, digits,
   const contract = contractor(contractions, classes);
   const accentRanks = new Map([...marks].map((mark, index) => [mark, index + 1]));
   const numberOrCharacter = new RegExp(`([${digits}]+)|[^]`, "gu");
-  const unassigned = Number(rankOf(UNASSIGNED.charCodeAt(0), runs));
-  const letterRank = (/** @type {number} */ point) => rankOf(point, runs) ?? unassigned + (point - UNASSIGNED.charCodeAt(0)) / 2 ** 22;
+  const rankOf = rankFinder(runs);
+  const unassigned = Number(rankOf(UNASSIGNED.charCodeAt(0)));
+  const letterRank = (/** @type {number} */ point) => rankOf(point) ?? unassigned + (point - UNASSIGNED.charCodeAt(0)) / 2 ** 22;
   // Most text is ASCII, which then needs no search.
   const asciiRanks = Array.from({ length: 128 }, (_, point) => letterRank(point));
 
@@ -117,14 +122,28 @@ function contractor(/** @type {Order["contractions"]} */ contractions, /** @type
   };
 }
 
-function rankOf(/** @type {number} */ point, /** @type {number[]} */ runs) {
-  let [low, high] = [0, runs.length / 3];
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    const offset = point - runs[3 * middle];
-    if (offset < 0) high = middle;
-    else if (offset >= runs[3 * middle + 1]) low = middle + 1;
-    else return runs[3 * middle + 2] + offset;
+/** Finds the rank of a letter. Han has 20,000 runs, so each is packed into one number: its first code point, its rank and its length. */
+function rankFinder(/** @type {Order["runs"]} */ runs) {
+  const packed = new Float64Array(runs.length / 2);
+  let count = 0;
+  for (let offset = 0, rank = 0; offset < runs.length; ) {
+    const point = Number(runs.codePointAt(offset));
+    offset += point > 0xffff ? 2 : 1;
+    const length = runs.charCodeAt(offset++) - FIRST_WEIGHT;
+    packed[count++] = (point * RANKS + rank) * LENGTHS + length;
+    rank += length;
   }
-  return undefined;
+  const sorted = packed.subarray(0, count).sort();
+
+  return (/** @type {number} */ point) => {
+    let [low, high] = [0, count];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      const offset = point - Math.floor(sorted[middle] / LENGTHS / RANKS);
+      if (offset < 0) high = middle;
+      else if (offset >= sorted[middle] % LENGTHS) low = middle + 1;
+      else return (Math.floor(sorted[middle] / LENGTHS) % RANKS) + offset;
+    }
+    return undefined;
+  };
 }
