@@ -240,6 +240,42 @@ def row_ids() -> None:
     assert connection.execute("WITH old AS (SELECT 1) DELETE FROM tags WHERE id > (SELECT * FROM old)").rowcount == 3
 
 
+def counters_of_each_connection() -> None:
+    first, second = dbapi.connect(autocommit=True), dbapi.connect(autocommit=True)
+    first.execute("CREATE TABLE lots (id INTEGER PRIMARY KEY)")
+    cursors = [connection.execute("INSERT INTO lots DEFAULT VALUES") for connection in (first, second)]
+    assert [cursor.lastrowid for cursor in cursors] == [1, 2]
+
+    def counters(executor: sql.Executor) -> tuple[int, int, int]:
+        return executor.query_one(tuple[int, int, int], "SELECT last_insert_rowid(), changes(), total_changes()")
+
+    one, other = sql.Database(), sql.Database()
+    assert one.execute("INSERT INTO lots VALUES (10), (11)") == 2
+    assert counters(other) == (0, 0, 0)
+    assert other.execute("INSERT INTO lots VALUES (20)") == 1
+    with fails("constraint"):
+        one.execute("INSERT INTO lots VALUES (30), (10)")
+    assert (counters(one), counters(other)) == ((11, 2, 2), (20, 1, 1))
+    with one.transaction() as transaction:
+        transaction.execute("INSERT INTO lots VALUES (last_insert_rowid() + 1)")
+        assert counters(transaction) == (12, 1, 3)
+    assert other.execute("CREATE INDEX by_id ON lots (id)") == 0
+    assert (counters(one), counters(other)) == ((12, 1, 3), (20, 1, 1))
+
+
+def parameters_and_quoted_names() -> None:
+    connection = dbapi.connect()
+    cursor = connection.execute("SELECT ? AS [ok?], ? AS [it's $1], ? AS `a:b`", [1, 2, 3])
+    assert [column[0] for column in cursor.description or ()] == ["ok?", "it's $1", "a:b"]
+    assert cursor.fetchall() == [(1, 2, 3)]
+    assert connection.execute("SELECT @a AS [x:b], :b, $a", {"b": 1, "a": 2}).fetchall() == [(2, 1, 2)]
+    connection.close()
+
+    db = sql.Database()
+    assert db.query_one(dict, "SELECT $2::text AS [$1], $1 AS a$2", 1, "b") == {"$1": "b", "a$2": 1}
+    assert db.query_one(tuple[int, int, int, int], "SELECT $2, ?, :c, :c", 1, 2, 3) == (2, 2, 3, 3)
+
+
 def switching_to_autocommit() -> None:
     connection = dbapi.connect()
     connection.execute("CREATE TABLE switches (id INTEGER)")
@@ -333,6 +369,8 @@ ALL = (
     outbox_in_transaction_statements,
     database_api,
     row_ids,
+    counters_of_each_connection,
+    parameters_and_quoted_names,
     switching_to_autocommit,
     hashing,
     broadcasting,

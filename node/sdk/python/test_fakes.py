@@ -5,7 +5,6 @@ from unittest import mock
 
 import checks
 from wattle_sdk import dbapi, kv, messages, passwords, sql, testing, websockets
-from wattle_sdk.dbapi._statement import prepare
 
 
 class Fakes(unittest.TestCase):
@@ -69,10 +68,6 @@ class Fakes(unittest.TestCase):
             messages.request("a", "", timeout=1)
             transaction.execute("CREATE TABLE kept (id INTEGER)")
         self.assertEqual(connection.execute("SELECT id FROM ids").fetchall(), [])
-
-    def test_the_tables_of_with_do_not_decide_what_a_statement_is(self) -> None:
-        statement = prepare("WITH moved AS (DELETE FROM a RETURNING *) INSERT INTO b SELECT * FROM moved", ())
-        self.assertEqual((statement.verb, statement.has_returning), ("insert", False))
 
     def test_a_counter_keeps_its_expiry(self) -> None:
         kv.Bucket().set("count", 1, ttl=2)

@@ -4,8 +4,8 @@ import re
 from typing import Literal, NamedTuple
 
 from .._error import Error
+from .._tokens import tokens
 
-_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*|/\*.*?\*/""", re.DOTALL)
 _NAME = r"""(?P<name>[\w$]+|"(?:[^"]|"")*"|'(?:[^']|'')*'|`[^`]*`|\[[^]]*\])"""
 _NOISE = r"(?: (?:transaction|work))?"
 _CHAIN = r"(?: and (?:no chain|(?P<chain>chain)))?"
@@ -30,7 +30,8 @@ class Control(NamedTuple):
 
 def parse(statement: str, has_parameters: bool) -> Control | None:
     """Returns None for an ordinary statement."""
-    text = " ".join(_COMMENT.sub(lambda token: token[1] or " ", statement).lower().split()).strip("; ")
+    code = "".join(" " if kind == "blank" else text for kind, text in tokens(statement, "sqlite"))
+    text = " ".join(code.lower().split()).strip("; ")
     if re.match(r"(prepare transaction|commit prepared|rollback prepared)\b", text):
         raise Error("refused", "two-phase commit is not supported: use COMMIT or ROLLBACK")
     if not re.match(r"(begin|start transaction|commit|end|rollback|abort|savepoint|release)\b", text):

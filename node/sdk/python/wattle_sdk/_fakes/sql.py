@@ -1,21 +1,20 @@
 """SQLite in memory, with a node's rules for parameters, transactions and errors."""
 
 import math
-import re
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from types import SimpleNamespace
 from weakref import WeakSet
 
 from .._error import Error
+from .._tokens import tokens
 from .control import Control, parse
+from .counters import Counters
 from .outbox import catch_up
 from .state import state
-
-# A parameter, or a literal or comment, in which `$1` is none.
-_TOKEN = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|\$(\d+)(?:::\w+)?""", re.DOTALL)
 
 # The savepoint that stands for the statement BEGIN inside a transaction from the function `begin`.
 _BLOCK = "wattle_block"
@@ -84,8 +83,8 @@ class Open:
 
 
 class Session:
-    def __init__(self, name: str, transaction: Open | None = None) -> None:
-        self._name, self._open = name, transaction
+    def __init__(self, name: str, counters: Counters, transaction: Open | None = None) -> None:
+        self._name, self._counters, self._open = name, counters, transaction
         _used[-1].add(self)
 
     @property
@@ -102,17 +101,19 @@ class Session:
             self._end(commit=False)
 
     def execute(self, statement: str, parameters: list[Value]) -> int:
-        before = self.database.total_changes
-        self.query(statement, parameters)
-        (changes,) = self.database.execute("SELECT changes()").fetchone()
-        return 0 if self.database.total_changes == before else int(changes)
+        return int(self.query(statement, parameters).changed)
 
     def query(self, statement: str, parameters: list[Value]) -> SimpleNamespace:
         _used[-1].add(self)
         if control := parse(statement, bool(parameters)):
             self._control(control)
-            return SimpleNamespace(columns=[], types=[], rows=[])
-        return self._open.run(statement, parameters) if self._open else _run_alone(self.database, statement, parameters)
+            return SimpleNamespace(columns=[], types=[], rows=[], changed=0)
+        run = self._open.run if self._open else partial(_run_alone, self.database)
+        with self._counters.lent_to(self.database):
+            before = self._counters.total_changes
+            answer = run(statement, parameters)
+        answer.changed = 0 if self._counters.total_changes == before else self._counters.changes
+        return answer
 
     def _control(self, control: Control) -> None:
         raise NotImplementedError
@@ -128,10 +129,10 @@ class Connection(Session):
 
     @staticmethod
     def open(name: str) -> "Connection":
-        return Connection(name)
+        return Connection(name, Counters())
 
     def begin(self) -> "Transaction":
-        return Transaction(self._name, self._begin())
+        return Transaction(self._name, self._counters, self._begin())
 
     def _begin(self) -> Open:
         if self._open:
@@ -227,10 +228,8 @@ def _run(database: sqlite3.Connection, statement: str, parameters: list[Value]) 
         if isinstance(parameter.value, float) and math.isnan(parameter.value):
             why = f"the parameter ${number} is NaN, which SQLite would turn into NULL: pass None or a string"
             raise Error("syntax", why)
-    # SQLite would number `$2` in the order of appearance.
-    text = _TOKEN.sub(lambda token: f"?{token[1]}" if token[1] else token[0], statement)
     try:
-        cursor = database.execute(text, [parameter.value for parameter in parameters])
+        cursor = database.execute("".join(_numbered(statement)), [parameter.value for parameter in parameters])
         rows = [[Value(value) for value in row] for row in cursor]
     except sqlite3.IntegrityError as error:
         raise Error("constraint", str(error)) from None
@@ -239,3 +238,21 @@ def _run(database: sqlite3.Connection, statement: str, parameters: list[Value]) 
     columns = [column[0] for column in cursor.description or ()]
     # `sqlite3` does not report the declared types.
     return SimpleNamespace(columns=columns, types=[""] * len(columns), rows=rows)
+
+
+def _numbered(statement: str) -> Iterator[str]:
+    """Writes each parameter as `?2`. SQLite would number `$2` in the order of appearance, like a name."""
+    places: dict[str, int] = {}
+    last = 0
+    parts = tokens(statement, "sqlite")
+    is_after_name = False
+    for kind, text in parts:
+        if text == "::" and is_after_name:
+            next(parts, None)  # To SQLite, a cast in PostgreSQL's style is part of the name.
+            continue
+        is_after_name = kind == "parameter" and text[0] != "?"
+        if kind == "parameter":
+            place = places.setdefault(text, last + 1) if is_after_name else int(text[1:] or last + 1)
+            last = max(last, place)
+            text = f"?{text[1:] if text[1:].isdigit() else place}"
+        yield text

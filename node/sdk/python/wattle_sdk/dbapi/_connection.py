@@ -4,6 +4,7 @@ from typing import Any
 
 from .. import _error, sql
 from .._host import call
+from .._tokens import Dialect
 from ._errors import Error, InterfaceError, ProgrammingError, convert
 from ._statement import Parameters, Statement, prepare
 
@@ -24,6 +25,7 @@ class Connection:
         self._has_begun = False
         self._is_closed = False
         self._inserts = 0
+        self._dialect: Dialect | None = None
 
     @property
     def autocommit(self) -> bool:
@@ -86,6 +88,13 @@ class Connection:
             if error.kind != "refused" or not may_be_refused:
                 raise
 
+    def _find_dialect(self) -> Dialect:
+        if self._dialect is None:
+            # Only PostgreSQL nests comments. A query that failed there would end the transaction.
+            answer = self._run("query", "SELECT 1 /* /* */ + 1 -- */", [])
+            self._dialect = "postgres" if answer.rows[0][0].value == 1 else "sqlite"
+        return self._dialect
+
     def _run(self, method: str, statement: str, values: list[Any]) -> Any:
         function = getattr(self._open(), method)
         try:
@@ -128,7 +137,8 @@ class Cursor:
         self._check_open()
         self._clear()
         self.connection._begin()
-        results = [self._run(prepare(operation, parameters)) for parameters in seq_of_parameters]
+        dialect = self.connection._find_dialect
+        results = [self._run(*prepare(operation, parameters, dialect)) for parameters in seq_of_parameters]
         self.rowcount = -1 if any(count < 0 for count, _ in results) else sum(count for count, _ in results)
         if any(rows is not None for _, rows in results):
             self._rows = (row for _, rows in results for row in rows or ())
@@ -180,16 +190,16 @@ class Cursor:
         self.rowcount = -1
         self.description = self._rows = self._insert = self._row_id = None
 
-    def _run(self, statement: Statement) -> tuple[int, list[Row] | None]:
+    def _run(self, statement: Statement, values: list[Any]) -> tuple[int, list[Row] | None]:
         """Returns the row count, and the rows of a query. The contract's functions report only one of the two."""
         rows = None
         is_insert = statement.verb in ("insert", "replace")
         # Even one that fails can change the database's last id.
         self.connection._inserts += is_insert
         if statement.is_change and not statement.has_returning:
-            count = self.connection._run("execute", statement.text, statement.values)
+            count = self.connection._run("execute", statement.text, values)
         else:
-            answer = self.connection._run("query", statement.text, statement.values)
+            answer = self.connection._run("query", statement.text, values)
             rows = [tuple(getattr(cell, "value", None) for cell in cells) for cells in answer.rows]
             columns = zip(answer.columns, answer.types, strict=True)
             self.description = tuple((*column, None, None, None, None, None) for column in columns) or None
