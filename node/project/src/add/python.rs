@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::toml_file::TomlFile;
 use super::world::{World, split};
-use super::{AddError, Edits};
+use super::{AddError, Edits, uneditable};
 use crate::Part;
 
 const EMPTY: &str = "# The names of the bindings in `wit_world`. `wattle add` extends these tables, and the SDK reads them.\n\
@@ -26,9 +26,18 @@ pub(super) fn edit(edits: &mut Edits, part: &Part, worlds: &[World]) -> Result<(
         for (table, ids) in
             [("import_interface_names", imports), ("export_interface_names", exports)]
         {
+            let mut names = BTreeSet::new();
             for id in ids {
                 if file.get(&[table, id]).is_none() {
                     file.set(&[table], id, default_name(id, ids))?;
+                }
+                let name = file.get(&[table, id]).and_then(|name| name.as_str());
+                if let Some(name) = name.filter(|name| !names.insert((*name).to_owned())) {
+                    let why = format!(
+                        "two interfaces of this component would be the module `{name}`. Rename one \
+                         there, or if wattle_sdk is a link that components share, remove the link"
+                    );
+                    return Err(uneditable(&path, why));
                 }
             }
         }

@@ -3,8 +3,8 @@
 mod loader;
 mod staging;
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::process::{self, Tool};
 use crate::{BuildError, BuildLine, Interfaces, Part};
@@ -33,6 +33,7 @@ pub(super) fn compile(
         );
         return Err(BuildError::NoComponent { why });
     }
+    check_sdk(part)?;
     let at = part.folder.join(scratch);
     let file_error = |why| BuildError::File { path: at.clone(), why };
     loader::write(&at, &module, &ignored_by_git(&part.folder)).map_err(file_error)?;
@@ -63,8 +64,41 @@ pub(super) fn compile(
     Ok(made)
 }
 
+/// Refuses an SDK that `wattle add` has not set up, such as a link to its source.
+fn check_sdk(part: &Part) -> Result<(), BuildError> {
+    let path = part.folder.join("wattle_sdk");
+    let has_sdk = path.is_symlink() || path.join("__init__.py").exists();
+    if !has_sdk || part.folder.join(staging::SDK_SETTINGS).is_file() {
+        return Ok(());
+    }
+    let why = format!(
+        "it has no componentize-py.toml, which names the component's bindings. Remove this {}, and \
+         run `wattle add sdk --component {}`",
+        if path.is_symlink() { "link" } else { "folder" },
+        part.component
+    );
+    Err(BuildError::File { path, why: io::Error::other(why) })
+}
+
 /// Empty outside of a repository, or without Git.
 fn ignored_by_git(folder: &Path) -> String {
     let list = ["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"];
     process::output_of(folder, "git", &list).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Language, Project, Template, create};
+
+    #[test]
+    fn a_link_to_an_sdk_without_settings_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let project = folder.path().join("hello");
+        create(&project, Template::Http, Language::Python).unwrap();
+        std::os::unix::fs::symlink("../elsewhere", project.join("wattle_sdk")).unwrap();
+
+        let error = Project::find(&project).unwrap().parts[0].build(&mut |_| {}).unwrap_err();
+        let advice = "Remove this link, and run `wattle add sdk --component service`";
+        assert!(error.to_string().ends_with(advice), "{error}");
+    }
 }
