@@ -22,7 +22,7 @@ pub(super) struct Add {
     part: Option<AddPart>,
     /// One or more of kv, sql, blobs, messages (publish), subscription (handle messages), requests, outbox (send to one
     /// site, or later), delivery (a message's origin and rejection), timers, config, secrets, passwords, websockets,
-    /// sockets, sdk (only copy or update the SDK) and wit (copy all WIT packages).
+    /// http (outgoing requests), sockets, sdk (only copy or update the SDK) and wit (copy all WIT packages).
     #[arg(value_name = "CAPABILITY", required = true, value_delimiter = ',')]
     capabilities: Vec<Capability>,
     /// The component; by default the only one, or the one in this folder.
@@ -31,7 +31,7 @@ pub(super) struct Add {
     /// The provider to use or create; by default it is named after the capability.
     #[arg(long, value_name = "NAME")]
     provider: Option<LocalName>,
-    /// For sockets: an address that the component may reach. Repeat it for several.
+    /// For http and sockets: a host that the component may reach; sockets need its port. Repeat it for several.
     #[arg(long = "host", value_name = "HOST:PORT")]
     hosts: Vec<String>,
 }

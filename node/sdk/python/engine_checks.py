@@ -1,12 +1,17 @@
 """What `wattle component build` adds to the engine. These checks mean something only on a node."""
 
+import io
 import os
 import random
 import sys
+import tempfile
+import zipfile
 from datetime import datetime
 from importlib import import_module, resources
 from pathlib import Path
 from zoneinfo import ZoneInfo, available_timezones
+
+from http_checks import error_of
 
 TOKYO = ZoneInfo("Asia/Tokyo")
 GENERATOR, SEEDED, RESTORED = random.Random(), random.Random(7), random.Random()
@@ -45,6 +50,32 @@ def files() -> None:
     assert not any(here.with_name(name).exists() for name in ("app.toml", "test_fakes.py", ".venv"))
 
 
+def temporary_files() -> None:
+    # As openpyxl saves a sheet.
+    with tempfile.NamedTemporaryFile("w+", suffix=".xml", delete=False) as created:
+        created.write("overwritten")
+    for mode, text in ("w", "thé\n"), ("a", "end"):
+        with open(created.name, mode, encoding="utf-8") as file:
+            file.write(text)
+    with zipfile.ZipFile(io.BytesIO(), "w") as archive:
+        archive.write(created.name, "sheet")
+        assert archive.read("sheet").decode() == "thé\nend" and os.path.getsize(created.name) == 8
+    os.remove(created.name)
+
+    with tempfile.NamedTemporaryFile() as named, tempfile.SpooledTemporaryFile(max_size=2) as spooled:
+        for one in named, spooled:
+            one.write(b"abc")
+            one.seek(5)
+            one.write(b"fg")
+            one.truncate(6)
+            one.seek(1)
+            assert one.read() == b"bc\0\0f"
+        assert Path(named.name).read_bytes() == b"abc\0\0f"
+    assert not os.path.exists(created.name) and not os.path.exists(named.name)
+    for create in tempfile.mkstemp, tempfile.TemporaryDirectory:
+        assert "no writable folder" in str(error_of(create))
+
+
 def tracebacks() -> None:
     import traceback
 
@@ -64,4 +95,4 @@ def seeds() -> None:
     assert SEEDED.getstate() == RESTORED.getstate() == random.Random(7).getstate()
 
 
-ALL = lazy_imports, codecs, time_zones, files, tracebacks, watching_has_ended, seeds
+ALL = lazy_imports, codecs, time_zones, files, temporary_files, tracebacks, watching_has_ended, seeds

@@ -1,19 +1,28 @@
 """Runs the checks on a real node."""
 
 import json
+import traceback
+from collections.abc import Callable
 
 from wasi_http import respond
 from wit_world.imports.types import IncomingRequest, ResponseOutparam
 
 import checks
 import engine_checks
-from wattle_sdk import kv, messages, timers, websockets
+import http_checks
+from wattle_sdk import dbapi, kv, messages, timers, websockets
 
 
 class IncomingHandler:
     def handle(self, request: IncomingRequest, response_out: ResponseOutparam) -> None:
-        routes = {"/events": kv.Bucket("events").keys, "/outcomes": checks.outcomes}
-        body = routes.get(request.path_with_query(), lambda: failures() or ["passed"])()
+        path, _, query = request.path_with_query().partition("?")
+        routes: dict[str, Callable[[], list[str]]] = {
+            "/events": lambda: kv.Bucket("events").keys(),
+            "/outcomes": checks.outcomes,
+            "/slices": slices,
+            "/outgoing": lambda: send(query),
+        }
+        body = routes.get(path, lambda: failures() or ["passed"])()
         respond(response_out, json.dumps(body, separators=(",", ":")))
 
 
@@ -25,6 +34,22 @@ def failures() -> list[str]:
         except Exception as error:
             found.append(f"{check.__name__}: {error!r}")
     return found
+
+
+def send(server: str) -> list[str]:
+    try:
+        http_checks.check_node(server)
+    except Exception:
+        return [traceback.format_exc()]
+    return ["passed"]
+
+
+def slices() -> list[str]:
+    """It needs PostgreSQL."""
+    connection, table = dbapi.connect(), "(SELECT ARRAY[7, 8, 9] AS a, 2 AS n) AS t"
+    by_position = connection.execute(f"SELECT a[1:n]::text, a[?] FROM {table}", [3])
+    by_name = connection.execute(f"SELECT a[1:n]::text, a[(:n)] /* /* */ :m */ FROM {table}", {"n": 1})
+    return [str(value) for row in (*by_position, *by_name) for value in row]
 
 
 @messages.handler

@@ -6,10 +6,11 @@ from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import dedent
+from types import ModuleType
 from unittest import mock
 
 import _wattle_build
-from _wattle_build import contents, no_tls, seeds
+from _wattle_build import contents, lacks, no_tls, seeds
 from _wattle_build.frozen import Watch
 from _wattle_build.sources import Sources
 
@@ -115,6 +116,28 @@ class Build(unittest.TestCase):
             selected, [warning] = contents.within_limit(packages)
         self.assertCountEqual(map(os.path.basename, selected), small)
         self.assertIn("`big-data` are left out", warning)
+
+    def test_a_client_that_cannot_send_requests_is_reported(self) -> None:
+        source = "from urllib.request import urlopen\ndef handle():\n    urlopen('https://a')\n    import requests"
+        sources = Sources(self.folder({"main.py": source}), ["main"])
+        import_module("urllib.request")
+        missing, client = sources.warnings()
+        self.assertRegex(client, "^main.py:4: .* use `urllib.request`")
+        self.assertRegex(missing, "^main.py:1: .* run `wattle add http")
+        with mock.patch.dict(sys.modules, {"wattle_sdk._wasi_http": mock.Mock()}):
+            self.assertEqual(sources.warnings(), [client])
+
+    def test_a_request_without_the_import_says_what_to_run(self) -> None:
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="*"))
+        self.enterContext(mock.patch("socket.create_connection", side_effect=PermissionError))
+        source = Path(str(import_module("urllib.request").__file__)).read_text()
+        # A copy of the module as it is in the engine, which has no TLS.
+        self.enterContext(mock.patch.dict(vars(import_module("http.client")))).pop("HTTPSConnection")
+        urllib = ModuleType("urllib.request")
+        exec(source, vars(urllib))
+        lacks.explain_missing_http(urllib)
+        for url in "http://erp.example", "https://erp.example":
+            self.assertRaisesRegex(OSError, "run `wattle add http", urllib.urlopen, url)
 
     def test_warnings_name_the_line_of_what_is_missing_or_frozen(self) -> None:
         source = """

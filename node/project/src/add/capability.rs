@@ -34,6 +34,8 @@ pub enum Capability {
     Passwords,
     /// A WebSocket handler.
     WebSockets,
+    /// Outgoing HTTP requests.
+    Http,
     /// Outbound TCP and UDP.
     Sockets,
     /// The SDK alone.
@@ -43,7 +45,7 @@ pub enum Capability {
 }
 
 impl Capability {
-    pub(super) const NAMED: [(&str, Self); 16] = [
+    pub(super) const NAMED: [(&str, Self); 17] = [
         ("kv", Self::Kv),
         ("sql", Self::Sql),
         ("blobs", Self::Blobs),
@@ -57,6 +59,7 @@ impl Capability {
         ("secrets", Self::Secrets),
         ("passwords", Self::Passwords),
         ("websockets", Self::WebSockets),
+        ("http", Self::Http),
         ("sockets", Self::Sockets),
         ("sdk", Self::Sdk),
         ("wit", Self::Wit),
@@ -71,9 +74,15 @@ impl Capability {
             Self::Messages | Self::Requests | Self::Outbox => {
                 Some(("messages", "wattle:messaging"))
             }
+            Self::Http => Some(("http", "wasi:http/outgoing-handler")),
             Self::Sockets => Some(("sockets", "wasi:sockets")),
             _ => None,
         }
+    }
+
+    /// Whether its provider lists the hosts that it may reach.
+    pub(super) fn has_hosts(self) -> bool {
+        matches!(self, Self::Http | Self::Sockets)
     }
 
     pub(super) fn imports(self) -> &'static [&'static str] {
@@ -95,6 +104,7 @@ impl Capability {
             Self::Secrets => &["wattle:secrets/store@0.1.0"],
             Self::Passwords => &["wattle:passwords/hashing@0.1.0"],
             Self::WebSockets => &["wattle:websocket/connections@0.1.0"],
+            Self::Http => &["wasi:http/outgoing-handler@0.2.12"],
             Self::Sockets => &[
                 "wasi:sockets/instance-network@0.2.12",
                 "wasi:sockets/ip-name-lookup@0.2.12",
@@ -128,6 +138,14 @@ impl Capability {
     pub(super) fn dependencies(self) -> &'static [&'static str] {
         match self {
             Self::Blobs => &["wasi:io@0.2.12"],
+            Self::Http => &[
+                "wasi:cli@0.2.12",
+                "wasi:clocks@0.2.12",
+                "wasi:filesystem@0.2.12",
+                "wasi:io@0.2.12",
+                "wasi:random@0.2.12",
+                "wasi:sockets@0.2.12",
+            ],
             Self::Sockets => &["wasi:io@0.2.12", "wasi:clocks@0.2.12"],
             _ => &[],
         }

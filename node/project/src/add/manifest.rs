@@ -20,7 +20,7 @@ pub(super) fn edit(
     addition: &Addition,
 ) -> Result<Manifest, AddError> {
     let Addition { capabilities, hosts, provider, .. } = addition;
-    if !hosts.is_empty() && !capabilities.contains(&Capability::Sockets) {
+    if !hosts.is_empty() && !capabilities.iter().any(|capability| capability.has_hosts()) {
         return Err(AddError::Hosts);
     }
     if provider.is_some() && capabilities.iter().all(|capability| capability.provider().is_none()) {
@@ -86,7 +86,7 @@ impl Editor<'_> {
             }
             self.file.include(&["component", component.as_str()], "uses", &name)?;
         }
-        if capability == Capability::Sockets {
+        if capability.has_hosts() {
             for host in &self.addition.hosts {
                 self.file.include(&["provider", &name], "hosts", host)?;
             }
@@ -127,7 +127,7 @@ impl Editor<'_> {
             Capability::Messages | Capability::Requests | Capability::Outbox => {
                 self.file.set(table, "subjects", self.subjects())
             }
-            Capability::Sockets if self.addition.hosts.is_empty() => Err(AddError::Hosts),
+            _ if capability.has_hosts() && self.addition.hosts.is_empty() => Err(AddError::Hosts),
             _ => Ok(()),
         }
     }

@@ -61,8 +61,7 @@ fn the_schema_is_refreshed_only_if_the_manifest_refers_to_it() {
 fn each_capability_brings_the_packages_that_it_needs() {
     for (_, capability) in Capability::NAMED {
         let project = Fixture::new(Template::Messages, Language::Go);
-        let hosts =
-            Vec::from_iter((capability == Capability::Sockets).then(|| "localhost:1".into()));
+        let hosts = Vec::from_iter(capability.has_hosts().then(|| "localhost:1".into()));
         add(
             &project.path(""),
             &Addition { capabilities: vec![capability], hosts, ..Addition::default() },
@@ -177,6 +176,32 @@ fn python_bindings_keep_their_names() {
     ] {
         assert!(names.contains(line), "{line} in {names}");
     }
+}
+
+#[test]
+fn python_components_that_share_an_sdk_never_get_two_modules_of_one_name() {
+    let web = Fixture::new(Template::Http, Language::Python);
+    let handler = Fixture::new(Template::Messages, Language::Python);
+    web.add("", "sdk").unwrap();
+    std::os::unix::fs::symlink(web.path("wattle_sdk"), handler.path("wattle_sdk")).unwrap();
+    handler.add("", "sql").unwrap();
+
+    let error = web.add("", "subscription").unwrap_err().to_string();
+    assert!(error.contains("the module `types`") && error.contains("remove the link"), "{error}");
+}
+
+#[test]
+fn outgoing_requests_get_a_provider_that_collects_their_hosts() {
+    let project = Fixture::new(Template::Messages, Language::Python);
+    assert!(matches!(project.add("", "http"), Err(AddError::Hosts)));
+    for host in ["erp.example", "localhost:8080"] {
+        let (capabilities, hosts) = (vec![Capability::Http], vec![host.into()]);
+        add(&project.path(""), &Addition { capabilities, hosts, ..Addition::default() }).unwrap();
+    }
+    let provider = "[provider.http]\ncontract = \"wasi:http/outgoing-handler\"\n\
+                    hosts = [\"erp.example\", \"localhost:8080\"]\n";
+    assert!(project.read("app.toml").contains(provider), "{}", project.read("app.toml"));
+    assert!(project.read("wattle_sdk/componentize-py.toml").contains("wasi:http/types@0.2.12"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 
-from . import contents, no_tls, seeds
+from . import contents, lacks, no_tls, seeds, temporary
 from .archive import Archive
 from .frozen import Watch
 from .sources import Sources
@@ -36,16 +36,20 @@ def load(name: str) -> ModuleType:
     sys.path.remove(_BYTECODE)
     archive = Archive()
     archive.mount()
+    temporary.mount()
     zones = f"{_SCRATCH}/time-zones"
     # Only now, because it keeps its own reference to `open`.
     import_module("zoneinfo").reset_tzpath([zones])
     _provide_pbkdf2()
+    _provide_http()
 
     roots, watch = [name, *_resource_modules("/world/wit_world/exports")], Watch(_PROJECT)
     with seeds.renewed_in_each_instance() as is_renewed, watch.active(is_renewed), no_tls.importable():
         main, *_ = map(_import, roots)
     sources = Sources(_PROJECT, roots, os.fsdecode(Path(_SCRATCH, "ignored").read_bytes()).split("\0"))
     _preload([*_PRELOADED, *sources.standard_imports()])
+    if "urllib.request" in sys.modules and not lacks.has_http():
+        lacks.explain_missing_http(sys.modules["urllib.request"])
 
     installed = [folder for folder in sys.path if folder[1:].isdigit() and folder not in (_PROJECT, _SCRATCH)]
     packages = contents.of_packages(sources.imported_names(), installed)
@@ -88,3 +92,9 @@ def _provide_pbkdf2() -> None:
         passwords = import_module("wattle_sdk.passwords")
         if passwords._hashing.is_imported():
             vars(hashlib)["pbkdf2_hmac"] = passwords.pbkdf2_hmac
+
+
+def _provide_http() -> None:
+    if os.path.isfile(f"{_PROJECT}/wattle_sdk/_wasi_http.py"):
+        if import_module("wattle_sdk._host").imported_version("wasi:http/outgoing-handler"):
+            import_module("wattle_sdk._wasi_http").install()

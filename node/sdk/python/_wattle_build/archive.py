@@ -32,18 +32,15 @@ class Archive:
 
     def mount(self) -> None:
         """Call it early, because modules keep their own references to these functions."""
-        system = [os, sys.modules["posix"]]
-        for modules, name, substitute in (
-            ([builtins, io, sys.modules["_io"]], "open", self._open),
-            (system, "stat", self._stat),
-            (system, "lstat", self._stat),
-            (system, "listdir", self._listdir),
-            (system, "scandir", self._scandir),
-            (system, "access", self._access),
+        for name, substitute in (
+            ("open", self._open),
+            ("stat", self._stat),
+            ("lstat", self._stat),
+            ("listdir", self._listdir),
+            ("scandir", self._scandir),
+            ("access", self._access),
         ):
-            function = _Fallback(getattr(modules[0], name), substitute, self._find)
-            for module in modules:
-                setattr(module, name, function)
+            replace(name, substitute, self._find)
         # It was imported before this.
         if tokenize := sys.modules.get("tokenize"):
             vars(tokenize)["_builtin_open"] = builtins.open
@@ -114,23 +111,43 @@ class Archive:
         return not mode & (os.W_OK if path in self._folders else os.W_OK | os.X_OK)
 
 
+def replace(
+    name: str, substitute: Callable[..., Any], find: Callable[[Any], str | None], *, is_preferred: bool = False
+) -> None:
+    """Makes `open` or a function of `os` call `substitute` for the paths that `find` knows.
+
+    A real file comes first, unless `is_preferred`.
+    """
+    modules = [builtins, io, sys.modules["_io"]] if name == "open" else [os, sys.modules["posix"]]
+    function = _Fallback(getattr(modules[0], name), substitute, find, is_preferred)
+    for module in modules:
+        setattr(module, name, function)
+
+
 class _Fallback:
     """A function of the file system. Like the built-in one, it does not become a method when a class stores it."""
 
-    def __init__(self, real: Callable[..., Any], substitute: Callable[..., Any], find: Callable[[Any], str | None]):
+    def __init__(
+        self,
+        real: Callable[..., Any],
+        substitute: Callable[..., Any],
+        find: Callable[[Any], str | None],
+        is_preferred: bool,
+    ) -> None:
         self.__wrapped__, self.__name__, self.__doc__ = real, real.__name__, real.__doc__
-        self._substitute, self._find = substitute, find
+        self._substitute, self._find, self._is_preferred = substitute, find, is_preferred
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         path = arguments[0] if arguments else options.get("path", options.get("file"))
-        try:
-            result = self.__wrapped__(*arguments, **options)
-            # `access` reports a missing file by its result.
-            if result is not False or (found := self._find(path)) is None:
-                return result
-        except FileNotFoundError:
-            if (found := self._find(path)) is None:
-                raise
+        if not (found := self._is_preferred and self._find(path)):
+            try:
+                result = self.__wrapped__(*arguments, **options)
+                # `access` reports a missing file by its result.
+                if result is not False or (found := self._find(path)) is None:
+                    return result
+            except FileNotFoundError:
+                if (found := self._find(path)) is None:
+                    raise
         others = {name: value for name, value in options.items() if name not in ("path", "file")}
         return self._substitute(found, *arguments[1:], **others)
 

@@ -11,7 +11,7 @@ from importlib.machinery import ModuleSpec
 from types import FrameType, ModuleType
 from typing import Any, NoReturn
 
-REASON = "the engine has no TLS: use wasi:http"
+REASON = "the engine has no TLS: use `urllib.request` without a `context`, for which the node does TLS"
 
 
 @contextmanager

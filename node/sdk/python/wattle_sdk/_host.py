@@ -50,6 +50,11 @@ class Interface:
         return getattr(_interfaces[self._name], item)
 
 
+def imported_version(name: str) -> str | None:
+    """The version in which the world imports an interface. That of WASI depends on the project."""
+    return next((one.partition("@")[2] for one in _interfaces if one.startswith(f"{name}@")), None)
+
+
 def call(function: Callable[..., Any], *arguments: object) -> Any:
     """Calls a function of the bindings, and converts its error."""
     try:

@@ -1,12 +1,18 @@
 """Sets up and inspects the fakes. Call `reset` before each test."""
 
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
+from . import _http
 from ._fakes import migrations, outbox, sql
 from ._fakes.state import Client, state
 from ._host import to_bytes
+from ._http import Request as Request
+from ._http import Response as Response
 from .messages import Message, Outcome, _lift, _lift_outcome
 from .websockets import Connection as WebSocket
 
@@ -90,6 +96,28 @@ def deliver(handler: Callable[[Message], None], message: Message, origin: str) -
 def respond(subject: str, handler: Callable[[Message], None]) -> None:
     """Passes the requests on `subject` to a message handler."""
     state.responders[subject] = sql.call()(lambda message: handler(_lift(message)))
+
+
+@contextmanager
+def serve_http(server: Callable[[Request], Response]) -> Iterator[list[Request]]:
+    """Passes all requests of `urllib` and `http.client` in the block to a function, and yields the list of them.
+
+    The function may raise an `OSError`, such as `ConnectionRefusedError`.
+    """
+    requests: list[Request] = []
+
+    def send(request: Request, _timeout: float | None) -> Response:
+        requests.append(request)
+        try:
+            return server(request)
+        except TimeoutError as error:
+            raise _http.ResponseTimeout(*error.args) from error
+
+    with ExitStack() as patches:
+        patches.enter_context(mock.patch.dict(os.environ, no_proxy="*"))
+        for owner, name, method in _http.replacements(send):
+            patches.enter_context(mock.patch.object(owner, name, method))
+        yield requests
 
 
 def migrate(folder: str | Path, database: str = "default") -> None:

@@ -7,9 +7,10 @@ use futures::{SinkExt as _, StreamExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use wattle_tests::http::get;
-use wattle_tests::requirement::opted_in;
+use wattle_tests::requirement::{left_out, opted_in};
+use wattle_tests::servers::{Postgres, Server};
 use wattle_tests::wait::{self, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, paths};
+use wattle_tests::{TestMesh, TestNode, paths, ports};
 
 use super::{WITH_ENGINES, has, path, run, to_its_end};
 
@@ -102,8 +103,56 @@ async fn the_typescript_sdk_works_on_a_node() {
 async fn the_python_sdk_works_on_a_node() {
     let test = "the_python_sdk_works_on_a_node";
     if opted_in(test, WITH_ENGINES) && has(test, &["python3"]) {
-        let prepare = "cp \"$SDK\"/*.py . && python3 -m venv .venv && .venv/bin/pip install -r requirements.txt";
-        let (node, _mesh) = passes_in_a_new_project("python", prepare).await;
+        // Its SDK is behind a link, and the manifest of the checks has no provider for outgoing requests.
+        let prepare = r#""$0" add http --host erp.example && mv wattle_sdk .. && ln -s ../wattle_sdk . &&
+            cp "$SDK"/*.py . && python3 -m venv .venv && .venv/bin/pip install -r requirements.txt"#;
+        let (node, mesh) = passes_in_a_new_project("python", prepare).await;
         relays_a_chat(&node).await;
+        urllib_reaches_only_a_linked_host(&node, &mesh).await;
+        match Postgres::start(mesh.folder()).await {
+            Some(postgres) => a_slice_is_no_parameter(&node, &mesh, &postgres).await,
+            None => left_out(test, "this machine has no PostgreSQL server"),
+        }
     }
+}
+
+async fn a_slice_is_no_parameter(node: &TestNode, mesh: &TestMesh, postgres: &Postgres) {
+    let manifest = format!(
+        "app = 'slices'\n\
+         component.service = {{ wasm = 'service.wasm', uses = ['sql'] }}\n\
+         provider.sql = {{ contract = 'wattle:sql', backend = 'postgres', settings.url = '{}' }}\n\
+         http = [{{ component = 'service', path = '/slices' }}]",
+        postgres.url()
+    );
+    let manifest = mesh.write("slices.toml", manifest);
+    let password = mesh.write("password", Postgres::PASSWORD);
+    let file = password.to_str().unwrap();
+    node.verb(["secret", "put", "slices/sql", "password", "--file", file]).await.ok();
+    run(&["apply", "--data", node.data().to_str().unwrap(), manifest.to_str().unwrap()]).await;
+
+    let rows = get(node.http().await, "localhost", "/slices").await.text;
+    assert_eq!(
+        rows,
+        r#"["{7,8}","9","{7,8}","7"]"#,
+        "{}",
+        node.verb(["logs", "slices"]).await.ok()
+    );
+}
+
+async fn urllib_reaches_only_a_linked_host(node: &TestNode, mesh: &TestMesh) {
+    let host = ports::tcp();
+    let mut server = std::process::Command::new("python3");
+    server.arg("-B").arg(paths::in_repository("node/sdk/python/http_checks.py"));
+    server.arg(host.port().to_string());
+    let _server = Server::start("http", server, mesh.folder(), &[host.port()]).await;
+    let (address, path) = (node.http().await, format!("/outgoing?http://{host}"));
+    let refusal = get(address, "localhost", &path).await.text;
+    assert!(refusal.contains(&format!("run `wattle add http --host {host}`")), "{refusal}");
+
+    let manifest = fs::read_to_string(mesh.folder().join("app.toml")).unwrap();
+    let manifest = manifest.replace("uses = [", "uses = ['http', ")
+        + &format!("[provider.http]\ncontract = 'wasi:http/outgoing-handler'\nhosts = ['{host}']");
+    let manifest = mesh.write("app.toml", manifest);
+    run(&["apply", "--data", node.data().to_str().unwrap(), manifest.to_str().unwrap()]).await;
+    assert_eq!(get(address, "localhost", &path).await.text, r#"["passed"]"#);
 }
