@@ -72,6 +72,8 @@ pub enum Reason<'a> {
     AfterRestore,
     /// A component does not start, because its site lacks a value.
     LacksValue,
+    /// A service has not waited for anything since it began, which may only be a slow start.
+    StillComputing,
     /// The backend of this provider failed its check when the app was applied.
     BackendFailed(&'a LocalName),
     /// A provider's program has started, and answers its health check with an error. An outage's start precedes it.
@@ -89,6 +91,8 @@ pub enum Reason<'a> {
         /// The column, from 1.
         column: usize,
     },
+    /// A manifest is refused because it has a key that the node does not know. Serde writes this text.
+    UnknownKey,
     /// The API has no route for a path.
     NoSuchPath,
     /// The API can't read the body or the query of a request. Axum's extractors write this text.
@@ -135,11 +139,13 @@ impl fmt::Display for Reason<'_> {
             Self::Migrated => f.write_str("after its migrations, which stay: "),
             Self::AfterRestore => f.write_str("after the restore: "),
             Self::LacksValue => f.write_str("its site has no valid value for "),
+            Self::StillComputing => f.write_str("the service keeps computing without waiting: "),
             Self::BackendFailed(provider) => write!(f, "provider `{provider}`: "),
             Self::ProgramUnhealthy => f.write_str("the program runs, and reports: "),
             Self::FetchingModel => f.write_str("this node is still fetching the model of "),
             Self::LoadingModel => f.write_str("its model is still being loaded"),
             Self::InManifest { file, line, column } => write!(f, "{file}:{line}:{column}: "),
+            Self::UnknownKey => f.write_str(": unknown field `"),
             Self::NoSuchPath => f.write_str("the API has no such path"),
             Self::UnreadableRequest => f.write_str("Failed to deserialize"),
         }
@@ -165,6 +171,7 @@ impl Reason<'_> {
             | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
             Self::Migrated
+            | Self::UnknownKey
             | Self::NotSubscribed
             | Self::ProgramUnhealthy
             | Self::FetchingModel
@@ -190,6 +197,7 @@ impl Reason<'_> {
             | Self::MigrationFailed
             | Self::AfterRestore
             | Self::LacksValue
+            | Self::StillComputing
             | Self::BackendFailed(_)
             | Self::InManifest { .. }
             | Self::UnreadableRequest => text.starts_with(&fixed),

@@ -90,6 +90,8 @@ pub struct ReconcileInputs<'a> {
     pub refusal: &'a dyn Fn(&ComponentId, &ComponentSpec) -> Option<String>,
     /// Whether this node is the only member of the mesh.
     pub is_only_member: &'a dyn Fn() -> bool,
+    /// Whether this node knows that it was revoked.
+    pub is_shut_out: bool,
     /// The time for which a service has been computing since it last waited; zero while it waits.
     pub computing_time: &'a dyn Fn(&ComponentId) -> Duration,
 }

@@ -235,6 +235,17 @@ impl NodeState {
             || refusals.iter().any(|one| one.knows_mesh && Reason::NodeRevoked.matches(&one.reason))
     }
 
+    /// Whether this node must leave its site's address and its services to the members, because it is none any more. A
+    /// refusal is only one member's word, so it does not count while this node has contact with another site.
+    pub fn is_shut_out(&self) -> bool {
+        let Some(mesh) = self.mesh() else { return false };
+        let is_cut_off = || {
+            let site = self.cell();
+            mesh.view().alive().all(|node| node.cell == site)
+        };
+        mesh.rights().is_revoked(self.id()) || (self.is_told_revoked() && is_cut_off())
+    }
+
     /// Waits briefly for the versions of `nodes`, so that a node that has just connected is not refused as too old.
     pub async fn await_versions(&self, nodes: &[NodeId]) {
         if let Some(mesh) = self.mesh() {

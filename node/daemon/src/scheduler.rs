@@ -69,6 +69,7 @@ pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
     measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut pace = Pace::new();
     loop {
+        let was_shut_out = state.is_shut_out();
         pace.run_throttled(|| scheduler.reconcile()).await;
         let scales = scheduler.reconciler.scaling().numbers().next().is_some();
         let due = scheduler.reconciler.next_deadline(state.now());
@@ -101,7 +102,13 @@ pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
                     scheduler.service_ended(id, end);
                     break;
                 }
-                _ = load.tick() => scheduler.announce_load(),
+                _ = load.tick() => {
+                    scheduler.announce_load();
+                    // A refusal by a member changes neither the records nor the view.
+                    if state.is_shut_out() != was_shut_out {
+                        break;
+                    }
+                }
                 _ = measure.tick(), if scales => scheduler.measure_load(),
                 _ = prune.tick() => {
                     let loader = Arc::clone(&scheduler.loader);
@@ -222,6 +229,7 @@ impl Scheduler {
                 self.policy.may_run_as(desired, id, spec).err().map(|why| why.to_string())
             },
             is_only_member: &|| self.state.is_only_member(),
+            is_shut_out: self.state.is_shut_out(),
             computing_time: &|id| self.services.computing_time(id),
         };
         let actions = self.reconciler.reconcile(now, &inputs);
@@ -301,6 +309,7 @@ impl Scheduler {
                         self.services.run(actor);
                     }
                 }
+                ReconcileAction::StopService(id) => self.services.stop(&id),
                 ReconcileAction::Stop(id) => {
                     if self.running.stop(&id) {
                         tracing::info!(component = %id, "stopped");

@@ -104,10 +104,11 @@ impl Machine {
             replicas: &self.scheduler.replicas,
             carries: &|labels| routing::carries(self.node.labels(self.me), labels),
             is_called: &|id| self.is_waited_for(id) || self.load.reporter.is_busy(cx.now, id),
-            // A scenario has no publishers, and its node values never change.
+            // A scenario has no publishers or revocations, and its node values never change.
             has_replaced_values: &|_| false,
             refusal: &|_, _| None,
             is_only_member: &|| self.is_only_member(cx.now),
+            is_shut_out: false,
             computing_time: &|id| {
                 let guests = self.guests.as_ref();
                 guests.and_then(|guests| guests.computing_time(id, cx.now)).unwrap_or_default()

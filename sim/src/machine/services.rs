@@ -19,6 +19,7 @@ impl Machine {
         match action {
             ReconcileAction::RunService(id) if !self.is_draining() => self.run_service(id, cx),
             ReconcileAction::Serve { id, .. }
+            | ReconcileAction::StopService(id)
             | ReconcileAction::Stop(id)
             | ReconcileAction::Forbid { id, .. } => self.stop_service(id, cx),
             ReconcileAction::SetStatus(id, status)

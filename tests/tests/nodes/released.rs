@@ -24,7 +24,9 @@ use wattle_tests::steady::Steady;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
 
+use crate::old_backups::is_recorded;
 use crate::secrets;
+use crate::site_address::named_app;
 
 /// A released version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,13 @@ pub(crate) struct Release {
 const V0_1: Release = Release { version: "0.1", commit: "89bce0b" };
 pub(crate) const V0_2: Release = Release { version: "0.2", commit: "a9750b9b" };
 const V0_3: Release = Release { version: "0.3", commit: "352e1fcf" };
+
+/// A component that imports `wattle:passwords`.
+const HASHING: &str = r#"(component
+    (import "wattle:passwords/hashing@0.1.0" (instance
+        (type $variant (variant (case "invalid" string) (case "too-costly" string)))
+        (export "error" (type $error (eq $variant)))
+        (export "hash" (func (param "password" (list u8)) (result (result string (error $error))))))))"#;
 
 impl Release {
     /// A copy of the binary in `folder`. Without it, `test` is reported as left out.
@@ -229,6 +238,49 @@ async fn a_store_is_not_replicated_until_the_last_node_of_0_2_is_upgraded() {
     })
     .await;
     assert_eq!(count().await, 3);
+}
+
+#[tokio::test]
+async fn urls_services_origins_and_passwords_wait_for_a_node_of_0_3_that_is_away() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "urls_services_origins_and_passwords_wait_for_a_node_of_0_3_that_is_away";
+    let Some(binary) = V0_3.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let old = mesh.node("old").args(["--name", "old"]).program(&binary);
+    let [mut old, new] = Up::start_all([old, mesh.node("new").http()]).await;
+    meet(&[&old, &new], PATIENCE).await;
+    is_recorded(&new, &old).await;
+
+    let login = mesh.write("login.wasm", wat::parse_str(HASHING).unwrap());
+    mesh.publisher().sign(&login, &login).await;
+    mesh.write("passwords.toml", "app = \"login\"\n[component.login]\nwasm = \"login.wasm\"\n");
+    let service = "app = \"plant\"\n[component.poller]\nwasm = \"poller.wasm\"\nservice = true\n";
+    let origins = "app = \"chat\"\n[component.web]\nwasm = \"switchboard.wasm\"\n\
+        [[http]]\ncomponent = \"web\"\nhost = \"chat\"\norigins = [\"self\"]\n";
+    ManifestText::new(service).write(&mesh, "service.toml").await;
+    ManifestText::new(origins).write(&mesh, "origins.toml").await;
+    named_app("north", ports::tcp().port()).write(&mesh, "gateway.toml").await;
+    let applies = ["gateway", "service", "origins", "passwords"];
+    let applies = applies.map(|name| format!("app apply {name}.toml --wait 0"));
+    let commands = || ["mesh https"].into_iter().chain(applies.iter().map(String::as_str));
+
+    let why = mesh.run(&old, "app apply service.toml").await.refused();
+    assert!(why.contains("Wattle 0.3.0, which is too old"), "{why}");
+    assert!(old.stop(PATIENCE).await.success());
+    for command in commands() {
+        let why = mesh.run(&new, command).await.refused();
+        assert!(why.contains("Wattle 0.4 on every node") && why.contains(": old "), "{why}");
+    }
+    old.restart().await;
+    meet(&[&old, &new], PATIENCE).await;
+
+    assert!(old.stop(PATIENCE).await.success());
+    old.program(&paths::wattle());
+    old.restart().await;
+    store_upgrades::announced(&new, &old).await;
+    for command in commands() {
+        mesh.run(&new, command).await.ok();
+    }
 }
 
 async fn is_replaced_and_goes_back(release: Release, test: &str) {

@@ -7,10 +7,14 @@ use tokio::net::{TcpListener, TcpStream};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode};
+use wattle_tests::{TestMesh, TestNode, Up};
 
 const POLLER: &str = "plant/poller";
 const ECHO: &str = "example:stores/script@0.1.0#run";
+
+/// A component that imports the poller's other export.
+const CALLER: &str = r#"(component (import "example:stores/script@0.1.0" (instance
+    (export "run" (func (param "script" string) (result (result (list string) (error string))))))))"#;
 
 /// Number of polls of a connection, after a later one was accepted, that prove an overlap. A client waits for each
 /// response, so one that was stopped in time has at most one poll unread, and one that it was about to send.
@@ -274,6 +278,45 @@ async fn a_service_runs_while_its_node_finishes_a_request_before_it_stops() {
     assert_eq!(device.sees("polls during the drain", |last| last.polls > polls + 5).await, 1);
     request.write_all(b"x").await.unwrap();
     assert!(node.end(PATIENCE).await.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_stops_in_a_closed_site_although_it_is_linked_to_and_on_a_revoked_node() {
+    let (mesh, device) = (TestMesh::new().await, Device::start().await);
+    let node = |site| mesh.node(site).label("cell", site);
+    let [office, north, mut south] = Up::start_all(["hq", "north", "south"].map(node)).await;
+    office.sees(&[&north, &south], PATIENCE).await;
+    let at = |site: &str| format!("per = \"cell\"\non = {{ cell = \"{site}\" }}");
+
+    // The link keeps the replica, and the machine that is away keeps the site from being revoked.
+    let mut away = mesh.node("away").label("cell", "north").start().await;
+    shows(&office, &["site", "ls"], "2 of 2 alive").await;
+    away.stop(PATIENCE).await;
+    let caller = mesh.write("caller.wasm", wat::parse_str(CALLER).unwrap());
+    mesh.publisher().sign(&caller, &caller).await;
+    let linked = with_keys(device.client("\"north\""), &at("north")).and(&format!(
+        "[component.caller]\nwasm = \"caller.wasm\"\n{}\n\
+         [[link]]\nfrom = \"caller\"\ncontract = \"example:stores/script\"\nto = \"poller\"\n",
+        at("north")
+    ));
+    office.apply(&linked.write(&mesh, "north.toml").await).await.ok();
+    let other = Device::start().await;
+    let plain = with_keys(other.client("\"south\""), &at("south")).named("other");
+    office.apply(&plain.write(&mesh, "south.toml").await).await.ok();
+    device.is_polled_by("north").await;
+    other.is_polled_by("south").await;
+
+    let key = mesh.key().to_str().unwrap();
+    office.verb(["site", "close", "north", "--yes", "--key", key]).await.ok();
+    device.sees("the end at a closed site", |last| last.is_closed).await;
+    assert_eq!(north.call(POLLER, ECHO, "\"x\"").await.unwrap(), "ok([\"x\"])");
+
+    // It never gets the record of its revocation.
+    south.stop(PATIENCE).await;
+    office.verb(["access", "revoke", south.id(), "--key", key]).await.ok();
+    south.restart().await;
+    shows(&south, &["app", "ls"], "was revoked, so it runs no service").await;
+    other.sees("the end on a revoked node", |last| last.is_closed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

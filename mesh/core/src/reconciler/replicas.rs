@@ -57,6 +57,8 @@ pub enum ReconcileAction {
     /// [`handle_service_ended`](super::Reconciler::handle_service_ended) when it ends. A later `Serve`, `Stop` or
     /// `Forbid` of the component stops it.
     RunService(ComponentId),
+    /// Stop that call, which is not reported as an end. The replica keeps serving its other exports.
+    StopService(ComponentId),
     /// Stop a replica that is no longer assigned to this node, or whose service keeps failing.
     Stop(ComponentId),
     /// Stop the replica, if there is one, because the component may not run here, and set the status to failed.

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::ComponentSpec;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::updates::has_joined;
 use super::{FIRST_RETRY_DELAY, ReconcileAction, ReconcileInputs, ReplicaStatus, ReplicaTable};
 use crate::desired_state::{AppUpdate, Target};
 use crate::routing::carries;
 use crate::time::Time;
+use crate::timers::JOIN_TIME;
 
 /// Minimum time for which a service must run before its status is running.
 pub const SERVICE_START_TIME: Duration = Duration::from_secs(1);
@@ -23,8 +25,8 @@ const LONG_COMPUTATION: Duration = Duration::from_millis(500);
 /// Interval between two checks whether that computation has ended.
 const COMPUTATION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-const STILL_COMPUTING: &str = "the service keeps computing without waiting: unless its start only takes long, make \
-                               its loop sleep or block on a socket";
+const COMPUTING_ADVICE: &str =
+    "unless its start only takes long, make its loop sleep or block on a socket";
 
 /// Maximum delay of a restart.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
@@ -40,6 +42,9 @@ const MAX_ENDS_IN_PLACE: u32 = 3;
 
 /// Maximum time for which a new replica waits until the one that it replaces has stopped on another node.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for which a node that has just started, and has met only other sites, waits for the nodes of its own.
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for which a failing node leaves a service to its substitute. Each attempt to take it back interrupts it.
 const SUBSTITUTE_TIME: Duration = Duration::from_secs(15 * 60);
@@ -154,29 +159,12 @@ impl Services {
                 return service.ends > 0 && now.since(ended) < MEMORY;
             }
 
-            let is_free = || {
-                has_joined(now, inputs.nodes, inputs.is_only_member)
-                    && !is_covered(inputs, id, &service.spec)
-            };
-            let begins = match service.phase {
-                Phase::Ready(_) if is_free() => Some(now),
-                Phase::Ready(since) => {
-                    let since = since.unwrap_or(now);
-                    service.phase = Phase::Ready(Some(since));
-                    Some(since.plus(HANDOVER_TIMEOUT))
+            let status = match status_if_barred(inputs, &service.spec) {
+                Some(status) => {
+                    service.hold(id, out);
+                    status
                 }
-                Phase::Ended(at) => Some(at.plus(service.restart_delay())),
-                Phase::Running { .. } => None,
-            };
-            if begins.is_some_and(|at| at <= now) {
-                service.phase = Phase::Running { since: now, is_proven: false };
-                out.push(ReconcileAction::RunService(id.clone()));
-            }
-
-            service.due = service.proven_at().or(begins).filter(|at| now < *at);
-            let status = match service.due {
-                Some(_) => service.unproven_status(),
-                None => service.prove(now, (inputs.computing_time)(id)),
+                None => service.advance(now, inputs, id, out),
             };
             if owns_status(id) && replicas.statuses.get(id) != Some(&status) {
                 out.push(ReconcileAction::SetStatus(id.clone(), status));
@@ -216,6 +204,43 @@ impl Service {
         }
     }
 
+    /// Begins its run if that is due, and returns its status.
+    fn advance(
+        &mut self,
+        now: Time,
+        inputs: &ReconcileInputs<'_>,
+        id: &ComponentId,
+        out: &mut Vec<ReconcileAction>,
+    ) -> ReplicaStatus {
+        let begins = match self.phase {
+            Phase::Ready(since) => {
+                let since = since.unwrap_or(now);
+                self.phase = Phase::Ready(Some(since));
+                Some(since.plus(start_delay(now, inputs, id, &self.spec)))
+            }
+            Phase::Ended(at) => Some(at.plus(self.restart_delay())),
+            Phase::Running { .. } => None,
+        };
+        if begins.is_some_and(|at| at <= now) {
+            self.phase = Phase::Running { since: now, is_proven: false };
+            out.push(ReconcileAction::RunService(id.clone()));
+        }
+
+        self.due = self.proven_at().or(begins).filter(|at| now < *at);
+        match self.due {
+            Some(_) => self.unproven_status(),
+            None => self.prove(now, (inputs.computing_time)(id)),
+        }
+    }
+
+    /// Stops its run, and lets it wait like a new replica.
+    fn hold(&mut self, id: &ComponentId, out: &mut Vec<ReconcileAction>) {
+        if matches!(self.phase, Phase::Running { .. }) {
+            out.push(ReconcileAction::StopService(id.clone()));
+        }
+        self.phase = Phase::Ready(None);
+    }
+
     /// The time from which it counts as running. The wait grows with the delay, so that a crash loop never looks healthy.
     fn proven_at(&self) -> Option<Time> {
         let Phase::Running { since, .. } = self.phase else { return None };
@@ -236,7 +261,7 @@ impl Service {
         self.due = Some(now.plus(COMPUTATION_CHECK_INTERVAL));
         // An update waits for a retry, so a start that only takes long is not rolled back.
         match self.ends {
-            0 => ReplicaStatus::Retrying(STILL_COMPUTING.into()),
+            0 => ReplicaStatus::Retrying(Reason::StillComputing.with(COMPUTING_ADVICE)),
             _ => self.unproven_status(),
         }
     }
@@ -260,6 +285,33 @@ impl Service {
         self.phase = Phase::Ended(now);
         now
     }
+}
+
+/// The time for which a new replica of `id` waits, because another node runs the service or may do so.
+fn start_delay(
+    now: Time,
+    inputs: &ReconcileInputs<'_>,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> Duration {
+    if !has_joined(now, inputs.nodes, inputs.is_only_member) || is_covered(inputs, id, spec) {
+        return HANDOVER_TIMEOUT;
+    }
+    let may_miss_neighbours = now.elapsed() < JOIN_TIME
+        && neighbours(inputs, spec).next().is_none()
+        && !(inputs.is_only_member)();
+    if may_miss_neighbours { NEIGHBOUR_TIMEOUT } else { Duration::ZERO }
+}
+
+/// The status of a replica whose service must not run on this node.
+fn status_if_barred(inputs: &ReconcileInputs<'_>, spec: &ComponentSpec) -> Option<ReplicaStatus> {
+    // A member runs it in this node's place, and the two will never meet again.
+    if inputs.is_shut_out {
+        let why = "this node was revoked, so it runs no service: stop it with wattle node leave";
+        return Some(ReplicaStatus::Failed(why.into()));
+    }
+    // A closed site keeps the replica for its messages and links. New work would keep the site from ever finishing.
+    (inputs.desired.is_in_closed_site() && spec.per.is_some()).then_some(ReplicaStatus::Running)
 }
 
 /// Whether `id` is a service that stays at its previous version here, and the new one runs elsewhere in its place.
@@ -319,10 +371,14 @@ fn others(
     spec: &ComponentSpec,
 ) -> impl Iterator<Item = NodeId> {
     let nodes = inputs.nodes;
+    neighbours(inputs, spec).filter(move |node| nodes.runs(*node, id))
+}
+
+/// The other nodes, at this node's site if `spec` has replicas for each.
+fn neighbours(inputs: &ReconcileInputs<'_>, spec: &ComponentSpec) -> impl Iterator<Item = NodeId> {
+    let nodes = inputs.nodes;
     let site = move |node| nodes.get(node)?.labels.get(spec.per.as_ref()?);
-    nodes.ids().filter(move |node| {
-        *node != nodes.me() && nodes.runs(*node, id) && site(*node) == site(nodes.me())
-    })
+    nodes.ids().filter(move |node| *node != nodes.me() && site(*node) == site(nodes.me()))
 }
 
 fn replica_count(spec: &ComponentSpec) -> usize {

@@ -64,6 +64,8 @@ struct TestNode {
     refused: Option<Digest>,
     /// Whether its replica was started with node values that have been replaced since.
     has_replaced_values: bool,
+    labels: Labels,
+    is_shut_out: bool,
     computing_time: Duration,
 }
 
@@ -84,10 +86,9 @@ impl TestMesh {
     }
 
     fn live_nodes(&self, me: usize) -> LiveNodes<'_> {
-        static NONE: Labels = Labels::new();
         let nodes = self.nodes.iter().enumerate().map(|(number, node)| LiveNode {
             id: Self::id(number),
-            labels: &NONE,
+            labels: &node.labels,
             runs: &node.runs,
             load: None,
             from_summary: false,
@@ -113,6 +114,7 @@ impl TestMesh {
             has_replaced_values: &|_| node.has_replaced_values,
             refusal: &|_, spec| (node.refused == Some(spec.digest)).then(|| "revoked".into()),
             is_only_member: &|| self.nodes.len() == 1,
+            is_shut_out: node.is_shut_out,
             computing_time: &|_| node.computing_time,
         };
         let actions = reconciler.reconcile(self.now, &inputs);

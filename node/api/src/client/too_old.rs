@@ -22,12 +22,12 @@ struct NodeVersion {
     version: String,
 }
 
-/// Whether a response rejects the path, the method or a field of a request as unknown.
+/// Whether a response rejects the path, the method or a field of a request, or a key of its manifest, as unknown.
 pub(super) fn is_unknown_request(status: StatusCode, body: &str) -> bool {
     match status {
         StatusCode::NOT_FOUND => Reason::NoSuchPath.matches(body),
         StatusCode::METHOD_NOT_ALLOWED => true,
-        _ => Reason::UnreadableRequest.matches(body),
+        _ => Reason::UnreadableRequest.matches(body) || Reason::UnknownKey.matches(body),
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use wattle_contracts::id::{AppName, ComponentId, LabelSelector, LocalName};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::reconciler::SERVICE_START_TIME;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::sites::AwaitsSite;
@@ -387,8 +388,9 @@ impl Watch {
         }
         self.running_since = None;
         let waited = now.saturating_sub(self.updating);
+        let may_pass = |why: &str| Reason::StillComputing.matches(why) && !self.is_start_over(now);
         let failing = lacking.iter().find_map(|component| {
-            let (node, why) = component.failing.first_key_value()?;
+            let (node, why) = component.failing.iter().find(|(_, why)| !may_pass(why))?;
             let (id, node) = (component.id.clone(), reply.names.short(*node));
             Some(NotRunning::Failing { id, node, why: why.clone() })
         });

@@ -66,6 +66,8 @@ pub(crate) enum NotReady {
     Stopping,
     #[error("the site is closed")]
     Closed,
+    #[error("the node was revoked")]
+    Revoked,
     #[error(transparent)]
     LacksApps(#[from] AwaitsSite),
     #[error("{0}")]
@@ -154,6 +156,9 @@ impl SiteGateway {
         }
         if self.state.desired().is_in_closed_site() {
             return Err(NotReady::Closed);
+        }
+        if self.state.is_shut_out() {
+            return Err(NotReady::Revoked);
         }
         Ok(self.state.check_has_all_apps()?)
     }

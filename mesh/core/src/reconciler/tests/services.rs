@@ -28,7 +28,9 @@ impl ServiceMesh {
                     assert!(self.running.insert(me), "it runs twice on one node");
                     self.begun.push((self.mesh.now.elapsed(), me));
                 }
-                ReconcileAction::Serve { .. } | ReconcileAction::Stop(_) => {
+                ReconcileAction::Serve { .. }
+                | ReconcileAction::Stop(_)
+                | ReconcileAction::StopService(_) => {
                     self.running.remove(&me);
                 }
                 _ => {}
@@ -192,6 +194,31 @@ fn a_replaced_value_does_not_bring_back_the_ends_before_a_stable_run() {
     assert_eq!(*mesh.status(0), ReplicaStatus::Starting);
     mesh.pass(SERVICE_START_TIME, &[]);
     assert_eq!(*mesh.status(0), ReplicaStatus::Running);
+}
+
+#[test]
+fn a_node_runs_no_service_while_it_knows_that_it_was_revoked() {
+    let mut mesh = ServiceMesh::new(1);
+    for is_shut_out in [false, true, false] {
+        mesh.mesh.nodes[0].is_shut_out = is_shut_out;
+        mesh.pass(20 * SECOND, &[]);
+        assert_eq!(mesh.running.is_empty(), is_shut_out);
+        assert_eq!(*mesh.status(0) != ReplicaStatus::Running, is_shut_out);
+    }
+}
+
+#[test]
+fn a_node_that_has_just_started_and_met_only_the_office_waits_for_its_neighbours() {
+    let north: Labels = [("cell".into(), "north".into())].into();
+    let spec = ComponentSpec { service: true, per: Some("cell".into()), ..spec(1, 1) };
+    let mut mesh = ServiceMesh::new(2);
+    mesh.mesh.desired = DesiredState::with_updates([&record(app(spec), 1)], &north, |_| None);
+    mesh.mesh.nodes[0].labels = north;
+
+    while mesh.step(0) {}
+    mesh.mesh.now = mesh.mesh.nodes[0].reconciler.next_deadline(Time::ZERO).unwrap();
+    mesh.step(0);
+    assert_eq!(mesh.begun, [(3 * SECOND, 0)]);
 }
 
 proptest! {

@@ -59,6 +59,18 @@ fn a_first_version_with_a_service_succeeds_only_once_that_has_stayed_up() {
 }
 
 #[test]
+fn a_service_that_computes_at_its_start_gets_the_time_of_any_start() {
+    let mut computing = report(None);
+    let web = &mut computing.apps[0].components[0];
+    web.failing.insert(web.running[0], Reason::StillComputing.with("wait"));
+    let mut watch = Watch::new("shop".parse().unwrap(), "again".into(), None, false, DEADLINE);
+    watch.services.insert("web".parse().unwrap());
+
+    assert_eq!(watch.step(START_TIMEOUT, &computing), Ok(None));
+    assert!(matches!(watch.step(2 * START_TIMEOUT, &computing), Err(NotRunning::Failing { .. })));
+}
+
+#[test]
 fn every_wait_ends() {
     let updating = report(Some(("updating", 1)));
     assert_eq!(verdict(&updating, false, 600), Ok(None));

@@ -84,7 +84,8 @@ impl Listeners {
             let mut problems: Vec<String> = conflicts.iter().map(ToString::to_string).collect();
 
             let mut ways = Vec::new();
-            for endpoint in endpoints.into_iter().filter(|_| !desired.is_in_closed_site()) {
+            let takes_part = !desired.is_in_closed_site() && !self.site.state.is_shut_out();
+            for endpoint in endpoints.into_iter().filter(|_| takes_part) {
                 match self.way_of(&endpoint) {
                     Ok(Way::Elsewhere) => {}
                     Ok(Way::Shared) => ways.push((endpoint, None)),
