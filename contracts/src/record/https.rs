@@ -22,6 +22,9 @@ pub struct HttpsRoot {
     pub expires: UnixMillis,
     /// Its private key in PKCS #8, sealed to the *issuers*: the nodes that sign the certificates of sites.
     pub key: Secret,
+    /// The [digests](Self::digest) of the mesh's earlier roots.
+    #[serde(default)]
+    pub replaced: BTreeSet<Digest>,
 }
 
 /// The intermediate with which the gateways of one site sign their own certificates. An issuer writes it.
@@ -126,6 +129,7 @@ mod tests {
             domains: ["internal".into(), "shops.example".into()].into(),
             expires: UnixMillis(0),
             key: Secret { sealed: Vec::new(), keys: Vec::new() },
+            replaced: BTreeSet::new(),
         };
         let covers = |text: &str| {
             let host =

@@ -6,6 +6,7 @@
 
 mod certificates;
 mod fitness;
+mod roots;
 mod subnet;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ pub use certificates::{
     leaf_validity, next_issuer, orders,
 };
 pub use fitness::{Fitness, FitnessTracker};
+pub use roots::{RootChange, RootHistory};
 pub use subnet::{Route, UnfitAddress, interface_for};
 
 /// One address and port at which a gateway serves its site.

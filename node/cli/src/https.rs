@@ -13,10 +13,10 @@ use wattle_contracts::id::{CellName, Digest};
 use wattle_contracts::record::{GatewaySpec, HttpsRoot};
 use wattle_contracts::secret;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::gateways::Validity;
+use wattle_mesh_core::gateways::{RootChange, Validity};
 use wattle_node_api::https::Certified;
 use wattle_node_api::signing::Asked;
-use wattle_node_api::{ChangeReply, HttpsRootReply, ROOT_PATH};
+use wattle_node_api::{ChangeReply, Client, HttpsRootReply, ROOT_PATH};
 use wattle_node_local::input::{pem, read_file};
 use wattle_node_local::{data_dir, timestamp};
 use zeroize::Zeroizing;
@@ -55,6 +55,9 @@ pub(super) struct Https {
     /// stolen machine first.
     #[arg(long)]
     replace: bool,
+    /// Return to a root that was replaced by mistake.
+    #[arg(long, requires = "replace")]
+    not_stolen: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -83,47 +86,81 @@ impl Https {
     async fn declare(self) -> Result<()> {
         let client = self.node.client()?;
         let before: HttpsRootReply = client.get(PATH).await?;
-        let current = before.root.map(|root| root.certificate);
-        let file = self.key.display();
-
         let is_new = !self.key.exists();
         let certified = if is_new {
-            self.create(current.is_some() && !self.replace)?
+            self.create(before.history.has_root() && !self.replace)?
         } else {
             read(&self.key)?
         };
-        let is_same = current.map(|current| current == certified.certificate);
-        ensure!(
-            !(self.replace && is_same == Some(true)),
-            "{file} has the mesh's present root, so nothing was replaced: name a new file with --key"
-        );
-        ensure!(
-            self.replace || is_same != Some(false),
-            "the mesh has another root than that in {file}, so nothing was changed: name its file with --key, or add \
-             --replace, after which every device must install the new root"
-        );
+
+        let digest = Digest::of(certified.certificate.as_bytes());
+        let declared = self.put(&client, &before, certified).await;
+        let after = client.get::<HttpsRootReply>(PATH).await;
+        // A file that the mesh has never used would later pass for its root's.
+        let is_unused = |it: &HttpsRootReply| it.history.change_to(digest) != RootChange::Same;
+        if is_new && declared.is_err() && after.as_ref().is_ok_and(is_unused) {
+            _ = std::fs::remove_file(&self.key);
+        }
+        declared?;
+
+        show(&self.node, &after?)?;
+        if is_new && !self.node.json {
+            print(&format!(
+                "\nits private key is in {}: keep that offline, since the office's next machines need it\n",
+                self.key.display()
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Seals the key of `certified` to the machines of the node's site, and makes it the mesh's root.
+    async fn put(
+        &self,
+        client: &Client,
+        before: &HttpsRootReply,
+        certified: Certified,
+    ) -> Result<()> {
+        let digest = Digest::of(certified.certificate.as_bytes());
+        self.check_is_meant(before.history.change_to(digest))?;
         let terms = certified.terms()?;
         if let Some(domain) = self.domains()?.difference(&terms.domains).next() {
             bail!(
-                "the root in {file} does not cover {domain}, and can't be changed: make another with --replace and a \
-                 new file in --key"
+                "the root in {} does not cover {domain}, and can't be changed: make another with --replace and a \
+                 new file in --key",
+                self.key.display()
             );
         }
 
         let key = secret::seal(&HttpsRoot::sealed_as()?, &certified.key, &before.recipients)
             .context("can't seal the root's key")?;
-        let (domains, expires) = (terms.domains, terms.expires);
-        let root = HttpsRoot { certificate: certified.certificate, domains, expires, key };
+        let root = HttpsRoot {
+            certificate: certified.certificate,
+            domains: terms.domains,
+            expires: terms.expires,
+            key,
+            replaced: before.history.replaced_by(digest),
+        };
         let asked = Asked::record(HttpsRoot::key(), root.to_body());
         let _: ChangeReply = client.declare(Method::PUT, PATH, &root, &asked).await?;
-
-        show(&self.node, &client.get(PATH).await?)?;
-        if is_new && !self.node.json {
-            print(&format!(
-                "\nits private key is in {file}: keep that offline, since the office's next machines need it\n"
-            ))?;
-        }
         Ok(())
+    }
+
+    fn check_is_meant(&self, change: RootChange) -> Result<()> {
+        let file = self.key.display();
+        match change {
+            RootChange::Same if self.replace => bail!(
+                "{file} has the mesh's present root, so nothing was replaced: name a new file with --key"
+            ),
+            RootChange::Replacement if !self.replace => bail!(
+                "the mesh has another root than that in {file}, so nothing was changed: name its file with --key, or add \
+                 --replace, after which every device must install the new root"
+            ),
+            RootChange::Return if !self.not_stolen => bail!(
+                "the root in {file} was replaced, and may have been stolen, so nothing was changed: name the file of the \
+                 present root with --key. To undo a mistaken replacement, add --replace --not-stolen"
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Makes a root, and saves it before the mesh can depend on it.
@@ -169,7 +206,11 @@ fn read(path: &Path) -> Result<Certified> {
 }
 
 fn existing(reply: &HttpsRootReply) -> Result<&HttpsRoot> {
-    reply.root.as_ref().context("the mesh has no HTTPS root: at the office, run wattle mesh https")
+    reply.root.as_ref().context(if reply.history.has_root() {
+        "the record of the mesh's HTTPS root has ended: at the office, run wattle mesh https --key FILE with the root's file"
+    } else {
+        "the mesh has no HTTPS root: at the office, run wattle mesh https"
+    })
 }
 
 fn show(node: &NodeArgs, reply: &HttpsRootReply) -> Result<()> {

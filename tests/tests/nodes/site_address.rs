@@ -10,6 +10,8 @@ use wattle_tests::process::Process;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, command, http, paths, ports, requirement};
 
+use crate::old_backups::{is_recorded, restore};
+
 const ADDRESS: &str = "10.77.0.100";
 const NAME: &str = "north.shops.internal";
 
@@ -267,6 +269,12 @@ async fn a_root_is_replaced_only_on_request_and_new_office_machines_get_it_from_
         })
         .await;
     };
+    // A machine that is bound to the office does not displace the one on which the command runs.
+    let invite = mesh.invite(["--labels", "cell=hq"]).await;
+    let mut bound = mesh.node("bound").invited(&invite.token).start().await;
+    is_recorded(&second, &bound).await;
+    bound.stop(PATIENCE).await;
+
     let shown: Value = mesh.run(&second, "mesh https --json").await.json();
     assert!(shown["issuers"].as_array().unwrap().contains(&second.id().into()), "{shown}");
     serves(&root).await;
@@ -280,6 +288,72 @@ async fn a_root_is_replaced_only_on_request_and_new_office_machines_get_it_from_
     echoes(std::process::Command::new("curl"), &root, (NAME, "127.0.0.1", port)).await.unwrap_err();
     let offered = http::get(till.http().await, NAME, "/.well-known/wattle/root.crt").await;
     assert_eq!(offered.text, next);
+}
+
+#[tokio::test]
+async fn a_name_outlasts_a_rename_and_restores_that_bring_no_root_back_and_ends_with_a_revocation()
+{
+    if !requirement::programs("the life of a site's name", &["curl"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let node = |name, site| mesh.node(name).label("cell", site).http();
+    let [mut office, mut till] = Up::start_all([node("hq", "hq"), node("till", "north")]).await;
+    is_recorded(&office, &till).await;
+    let backup = |name: &str| mesh.folder().join(name);
+    mesh.run(&office, "node backup without-root").await.ok();
+
+    let port = ports::tcp().port();
+    let curl = async |root: &Path| {
+        echoes(std::process::Command::new("curl"), root, (NAME, "127.0.0.1", port)).await
+    };
+    let serves = async |root: &Path| {
+        eventually("the name is served", PATIENCE, async || curl(root).await).await;
+    };
+    let stolen = make_root(&mesh, &office).await;
+    office.apply(&named_app("north", port).write(&mesh, "app.toml").await).await.ok();
+    mesh.run(&office, "site rename north Harbour --yes").await.ok();
+    serves(&stolen).await;
+    mesh.run(&office, "node backup with-stolen-root").await.ok();
+    mesh.run(&till, "node backup of-till").await.ok();
+
+    mesh.run(&office, "mesh https --key next.key --replace").await.ok();
+    let present = mesh.run(&office, "mesh https root").await.ok();
+    let root = mesh.write("next.crt", &present);
+    serves(&root).await;
+    restore(&mut till, &backup("of-till")).await;
+    serves(&root).await;
+
+    for (name, file) in [("without-root", "third.key"), ("with-stolen-root", "https.key")] {
+        till.kill();
+        restore(&mut office, &backup(name)).await;
+        let refused = mesh.run(&office, &format!("mesh https --key {file}")).await.refused();
+        assert!(refused.contains("restored from a backup"), "{refused}");
+
+        till.restart().await;
+        eventually("the office has the present root", PATIENCE, async || {
+            let answer = mesh.run(&office, "mesh https root").await;
+            holds(answer.stdout == present, answer)
+        })
+        .await;
+        serves(&root).await;
+    }
+    assert!(!mesh.folder().join("third.key").exists());
+    let refused = mesh.run(&office, "mesh https --replace").await.refused();
+    assert!(refused.contains("may have been stolen"), "{refused}");
+    eventually("a mistaken replacement is undone", PATIENCE, async || {
+        let answer = mesh.run(&office, "mesh https --replace --not-stolen").await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+    serves(&stolen).await;
+
+    office.verb(["access", "revoke", till.id(), "--key", mesh.key().to_str().unwrap()]).await.ok();
+    eventually("the revoked gateway no longer listens", PATIENCE, async || {
+        let ready = http::get(till.http().await, NAME, "/.well-known/wattle/ready").await;
+        holds(ready.status == 503 && curl(&stolen).await.is_err(), ready.text)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{CellName, ConfigName, LabelCondition as _, NodeId};
 use wattle_contracts::record::{
-    App, GatewayHost, HttpsRoot, Record, Secret, SiteCertificate, SiteRecord as _, SiteValues,
-    ValuePlace,
+    App, AppVersion, GatewayHost, HttpsRoot, Record, RecordKey, Right, Secret, SiteCertificate,
+    SiteRecord as _, SiteValues, ValuePlace,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -107,11 +107,15 @@ pub fn orders<'a>(
     now: UnixMillis,
 ) -> Vec<CertificateOrder> {
     let (mut apps, mut values, mut issued) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    let mut of_apps = Vec::new();
     for record in records {
         if let Some(app) = record.app() {
-            // A site may run the previous version until its window, or after a rollback.
             let previous = app.update.as_ref().map(|update| &*update.previous);
             apps.extend([app].into_iter().chain(previous).filter_map(gateway_of));
+        } else if let RecordKey::Other(key) = &record.key
+            && let Right::App(app) = &key.right
+        {
+            of_apps.push((app, record));
         } else if let Some((site, of_site)) = SiteValues::of(record) {
             values.insert(site, of_site);
         } else if let Some((site, certificate)) = SiteCertificate::of(record)
@@ -121,6 +125,12 @@ pub fn orders<'a>(
             issued.insert(site, certificate);
         }
     }
+
+    // A site runs an earlier version until its window, after a rollback, and while it is away. It may skip several.
+    of_apps.retain(|(name, _)| apps.iter().any(|app| app.name == **name));
+    let earlier =
+        of_apps.iter().filter_map(|(_, it)| AppVersion::read(&it.key, &it.body)?.1.record);
+    apps.extend(earlier.filter_map(|record| gateway_of(record.app()?)));
 
     let mut members = BTreeMap::<CellName, Vec<_>>::new();
     for (node, member) in roster.members().filter(|(_, member)| member.is_described()) {

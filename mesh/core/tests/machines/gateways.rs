@@ -9,16 +9,16 @@ use wattle_contracts::id::{CellName, Digest, InviteKey, Labels, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{
-    App, Hlc, HttpsRoot, MembershipRecord, Record, RecordBody, RecordKey, Revocation, Revoked,
-    SiteCertificate, SiteRecord as _, SiteValues,
+    App, AppVersion, Hlc, HttpsRoot, MembershipRecord, Record, RecordBody, RecordKey, Revocation,
+    Revoked, SiteCertificate, SiteRecord as _, SiteValues,
 };
 use wattle_contracts::secret;
 use wattle_contracts::trust::{
     Invitation, InvitationBody, Invited, KeyRotationChain, NodeCertificate, UnixMillis,
 };
 use wattle_mesh_core::gateways::{
-    CertificateOrder, Endpoint, Fitness, FitnessTracker, IssuerCandidate, Route, UnfitAddress,
-    interface_for, leaf_validity, next_issuer, orders,
+    CertificateOrder, Endpoint, Fitness, FitnessTracker, IssuerCandidate, RootChange, RootHistory,
+    Route, UnfitAddress, interface_for, leaf_validity, next_issuer, orders,
 };
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::Roster;
@@ -64,6 +64,7 @@ impl Chain {
             domains: ["internal".into()].into(),
             expires: UnixMillis(NOW + 9000 * DAY),
             key: secret::seal(&HttpsRoot::sealed_as().unwrap(), b"key", &[node(OFFICE)]).unwrap(),
+            replaced: BTreeSet::new(),
         };
         let gateway = "on = { role = \"till\" }\naddress = { from_site = \"address\" }\n\
             name = \"{site}.internal\"\nhttps = true";
@@ -180,6 +181,52 @@ fn a_certificate_follows_the_machines_and_the_address_of_its_site() {
 
     chain.root.certificate = "another".into();
     assert_eq!(chain.issue(NOW).unwrap().root, Digest::of(b"another"));
+}
+
+#[test]
+fn a_certificate_covers_a_version_that_a_site_may_still_run_after_two_updates() {
+    let mut chain = Chain::new();
+    for (number, name) in [(1, "second"), (2, "third")] {
+        let next = app(
+            "shop",
+            &format!("name = \"{name}.internal\"\nhttps = true\non = {{ role = \"till\" }}"),
+        );
+        let key = RecordKey::App(next.name.clone());
+        let current = chain.records.iter().find(|record| record.key == key).unwrap();
+        let (about, body) = AppVersion::new(number, current).to_record(&next.name);
+        chain.put(sign(AUTHORITY, about, body));
+        chain.put(sign(AUTHORITY, key, RecordBody::of_app(next)));
+    }
+    let covered = ["north.internal", "second.internal", "third.internal", "10.0.0.9"];
+    assert_eq!(hosts(&chain.issue(NOW).unwrap()), covered);
+
+    chain.put(sign(AUTHORITY, RecordKey::App("shop".parse().unwrap()), RecordBody::Tombstone));
+    assert_eq!(chain.issue(NOW + 400 * DAY), None);
+}
+
+#[test]
+fn a_root_is_remembered_after_its_replacement_and_after_the_end_of_its_record() {
+    let mut chain = Chain::new();
+    let [first, second, third] = ["root", "second", "third"].map(|it| Digest::of(it.as_bytes()));
+    assert_eq!(RootHistory::of(&chain.records).change_to(first), RootChange::First);
+
+    chain.issue(NOW).unwrap();
+    let history = RootHistory::of(&chain.records);
+    assert_eq!(
+        [first, second].map(|it| history.change_to(it)),
+        [RootChange::Same, RootChange::Replacement]
+    );
+
+    chain.root.certificate = "second".into();
+    chain.root.replaced = history.replaced_by(second);
+    chain.put(sign(AUTHORITY, HttpsRoot::key(), chain.root.to_body()));
+    let history = RootHistory::of(&chain.records);
+    assert_eq!(
+        [first, second].map(|it| history.change_to(it)),
+        [RootChange::Return, RootChange::Same]
+    );
+    assert_eq!(history.replaced_by(third), [first, second].into());
+    assert_eq!(history.replaced_by(first), [second].into());
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::HttpsRoot;
+use wattle_mesh_core::gateways::RootHistory;
 
 use crate::Names;
 
@@ -63,6 +64,8 @@ pub struct FloatingAddresses {
 pub struct HttpsRootReply {
     /// The root, if the mesh has one.
     pub root: Option<HttpsRoot>,
+    /// The roots that it has had.
+    pub history: RootHistory,
     /// The members that have its key, and may use it.
     pub issuers: Vec<NodeId>,
     /// The machines of the node's own site, to which a root's key is sealed.

@@ -162,16 +162,15 @@ impl Deployer {
         Ok(SiteValuesReply { declared, readers, sites: sites.collect() })
     }
 
-    /// Refuses while this node may have the values of its backup. A change would bring those back for the whole site.
-    pub(super) fn check_is_current(&self) -> Result<(), ChangeError> {
+    /// Refuses while this node may have `what` as it was in its backup. A change would bring that back for all nodes.
+    pub(super) fn check_is_current(&self, what: &str) -> Result<(), ChangeError> {
         if self.state.has_current_records() {
             return Ok(());
         }
-        Err(ChangeError::Unknown(
-            "this node was restored from a backup, and may lack later changes of the sites' values, \
-             so nothing was changed: run the command again once it has reached another node"
-                .into(),
-        ))
+        Err(ChangeError::Unknown(format!(
+            "this node was restored from a backup, and may lack later changes of {what}, so \
+             nothing was changed: run the command again once it has reached another node"
+        )))
     }
 
     /// Accepts records that an operator has signed, unless the values of a site have changed since they were drafted.

@@ -56,7 +56,7 @@ impl Deployer {
         }
 
         if changes.sites.iter().any(|change| change.values.is_some()) {
-            self.check_is_current()?;
+            self.check_is_current("the sites' values")?;
         }
 
         let mesh = self.state.mesh_started().map_err(|error| ChangeError::Node(error.message))?;

@@ -65,7 +65,8 @@ async fn issue_due(site: &SiteGateway, mesh: &Mesh, root: HttpsRoot) -> Result<(
             node.conditions.contains(Condition::WrongClock)
         },
     });
-    if next_issuer(&root, &rights, candidates) != Some(me) {
+    // The root, the gateways and the addresses in a backup may all have been replaced since.
+    if next_issuer(&root, &rights, candidates) != Some(me) || !site.state.has_current_records() {
         return Ok(());
     }
 

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use wattle_contracts::record::HttpsRoot;
-use wattle_mesh_core::gateways::is_issuer;
+use wattle_mesh_core::gateways::{RootHistory, is_issuer};
 use wattle_node_api::{ChangeReply, HttpsRootReply, KeeperReport};
 use wattle_node_base::state::NodeState;
 
@@ -36,12 +36,13 @@ async fn root(
     let issuers: Vec<_> = members
         .filter(|node| root.as_ref().is_some_and(|it| is_issuer(it, &rights, *node)))
         .collect();
-    let recipients = root_recipients(mesh, &state.cell());
+    let recipients = root_recipients(mesh, state.id(), &state.cell());
+    let history = RootHistory::of(mesh.records().iter());
 
     let named = issuers.iter().chain(&recipients);
     let names =
         named.filter_map(|node| Some((*node, roster.member(*node)?.name.clone()?))).collect();
-    Json(HttpsRootReply { root, issuers, recipients, names }).into_response()
+    Json(HttpsRootReply { root, history, issuers, recipients, names }).into_response()
 }
 
 async fn put_root(
