@@ -126,7 +126,7 @@ function contractor(/** @type {Order["contractions"]} */ contractions, /** @type
 function rankFinder(/** @type {Order["runs"]} */ runs) {
   const packed = new Float64Array(runs.length / 2);
   let count = 0;
-  for (let offset = 0, rank = 0; offset < runs.length; ) {
+  for (let offset = 0, rank = 0; offset < runs.length;) {
     const point = Number(runs.codePointAt(offset));
     offset += point > 0xffff ? 2 : 1;
     const length = runs.charCodeAt(offset++) - FIRST_WEIGHT;
