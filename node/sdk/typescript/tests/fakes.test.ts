@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { beforeEach, test } from "node:test";
+import { Hono } from "hono";
 import { Message, onMessage } from "#wattle/handlers";
+import { serve } from "#wattle/hono";
 import * as kv from "#wattle/kv";
 import { publishDurable } from "#wattle/messages";
 import * as outbox from "#wattle/outbox";
@@ -117,4 +119,21 @@ test("a WebSocket is refused if its handler throws, or returns no decision", asy
   for (const open of [() => JSON.parse("{"), () => JSON.parse("false")]) {
     await assert.rejects(onWebSocket({ open, message() {} }).onOpen("a", { pathWithQuery: "/", headers: [], protocols: [] }), { status: 500 });
   }
+});
+
+test("a Hono app has compiled its routes before its first request, and answers an unknown path itself", async (t) => {
+  const events = new EventTarget();
+  Object.assign(globalThis, { addEventListener: events.addEventListener.bind(events) });
+  t.after(() => Reflect.deleteProperty(globalThis, "addEventListener"));
+  const answer = (path: string) =>
+    new Promise<Response>((respondWith) => {
+      const request = new Request(`http://shop${path}`, { method: "POST" });
+      events.dispatchEvent(Object.assign(new Event("fetch"), { request, respondWith }));
+    });
+
+  const app = new Hono<{ Variables: { user: string } }>().post("/items/:id", (c) => c.text(c.req.param("id")));
+  serve(app);
+  assert.throws(() => app.get("/late", (c) => c.text("")), /already built/);
+  assert.equal(await (await answer("/items/7")).text(), "7");
+  assert.equal((await answer("/other")).status, 404);
 });

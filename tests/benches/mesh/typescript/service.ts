@@ -1,8 +1,8 @@
 // The app on a node: the shared routes, and a login that stores a session.
 
 import { setCookie } from "hono/cookie";
-import { fire } from "hono/service-worker";
 import { auth } from "hono/utils/basic-auth";
+import { serve } from "#wattle/hono";
 import * as passwords from "#wattle/passwords";
 import * as sql from "#wattle/sql";
 import { items } from "./items.ts";
@@ -30,4 +30,4 @@ app.post("/login", (c) => {
   return c.text("welcome");
 });
 
-fire(app, { fetch: undefined });
+serve(app);
