@@ -108,6 +108,26 @@ export const checks = {
     equal(db.query("SELECT id FROM ids"), [{ id: 1 }]);
   },
 
+  countersOfEachConnection() {
+    const counters = (of: sql.Executor) => of.queryArrays("SELECT last_insert_rowid(), changes(), total_changes()").rows.join();
+    const [one, other] = [sql.open(), sql.open()];
+    one.execute("CREATE TABLE lots (id INTEGER PRIMARY KEY)");
+
+    equal(one.execute("INSERT INTO lots VALUES (10), (11)"), 2);
+    equal(counters(other), "0,0,0");
+    equal(other.execute("INSERT INTO lots VALUES (20)"), 1);
+    fails("constraint", () => one.execute("INSERT INTO lots VALUES (30), (10)"));
+    equal([one, other].map(counters), ["11,2,2", "20,1,1"]);
+
+    one.transaction((tx) => {
+      tx.execute("INSERT INTO lots VALUES (last_insert_rowid() + 1)");
+      equal([tx, other].map(counters), ["12,1,3", "20,1,1"]);
+    });
+    equal(other.execute("CREATE INDEX by_id ON lots (id)"), 0);
+    equal([one, other].map(counters), ["12,1,3", "20,1,1"]);
+    equal(one.queryOne("SELECT total_changes(), total_changes() / 2 AS half"), { "total_changes()": 3, half: 1 });
+  },
+
   arrays() {
     const { columns, rows } = sql.open().queryArrays("SELECT 1 AS id, 'a' AS id, NULL AS note, $1 AS large", [2n ** 60n]);
     equal([columns, rows], [["id", "id", "note", "large"], [[1, "a", null, 2n ** 60n]]]);

@@ -2,6 +2,7 @@
 
 // This file is the node's own parser.
 mod control;
+mod counters;
 mod sqlite;
 
 use std::cell::Cell;
@@ -10,6 +11,7 @@ use std::rc::Rc;
 use rusqlite::Connection;
 
 use self::control::SqlControl;
+use self::counters::Counters;
 use self::sqlite::{connect, convert};
 use super::{Service, reach, with};
 use crate::sql::{Rows, Value};
@@ -22,6 +24,8 @@ const BLOCK: &str = "wattle_block";
 pub(crate) struct Session {
     database: String,
     connection: Rc<Connection>,
+    /// A transaction shares them with its connection.
+    counters: Rc<Cell<Counters>>,
     /// Whether the function `begin` has made it. Any error then rolls it back, and no statement can commit it.
     is_transaction: bool,
     phase: Cell<Phase>,
@@ -47,8 +51,14 @@ impl Session {
             None => Rc::new(connect().map_err(convert)?),
         };
         with(|state| state.databases.insert(name.into(), Rc::clone(&connection)));
-        let (phase, draft) = (Phase::Autocommit.into(), 0.into());
-        Ok(Self { database: name.into(), connection, is_transaction: false, phase, draft })
+        Ok(Self {
+            database: name.into(),
+            connection,
+            counters: Rc::default(),
+            is_transaction: false,
+            phase: Phase::Autocommit.into(),
+            draft: 0.into(),
+        })
     }
 
     pub(crate) fn begin(&self) -> Result<Self> {
@@ -57,6 +67,7 @@ impl Session {
         }
         let mut transaction = Self::open(&self.database)?;
         transaction.is_transaction = true;
+        transaction.counters = Rc::clone(&self.counters);
         transaction.start(Phase::Open)?;
         Ok(transaction)
     }
@@ -66,10 +77,11 @@ impl Session {
     }
 
     pub(crate) fn execute(&self, statement: &str, params: Vec<Value>) -> Result<u64> {
-        let before = self.connection.total_changes();
+        let before = self.counters.get();
         self.query(statement, params)?;
+        let after = self.counters.get();
         // After a statement that changes no rows, `changes` still has the previous count.
-        Ok(if self.connection.total_changes() == before { 0 } else { self.connection.changes() })
+        Ok(if after.total_changes == before.total_changes { 0 } else { after.changes })
     }
 
     pub(crate) fn query(&self, statement: &str, params: Vec<Value>) -> Result<Rows> {
@@ -99,7 +111,11 @@ impl Session {
 
     fn run(&self, statement: &str, params: &[Value]) -> Result<Rows> {
         self.check()?;
-        sqlite::run(&self.connection, statement, params)
+        let of_others = self.counters.get().lend_to(&self.connection).map_err(convert)?;
+        let rows = sqlite::run(&self.connection, statement, params)?;
+        // A statement that fails does not count.
+        self.counters.set(Counters::read(&self.connection, of_others));
+        Ok(rows)
     }
 
     fn check(&self) -> Result<()> {

@@ -20,6 +20,7 @@ pub(crate) fn all() -> Result<()> {
         key_value,
         rows,
         transactions,
+        counters_of_each_connection,
         statements::all,
         objects,
         messaging,
@@ -146,6 +147,28 @@ fn transactions() -> Result<()> {
     fails(transaction.execute(INSERT, [1]), ErrorKind::Constraint);
     fails(transaction.commit(), ErrorKind::RolledBack);
     assert_eq!(db.query::<u8>("SELECT id FROM ids", ())?, [1]);
+    Ok(())
+}
+
+fn counters_of_each_connection() -> Result<()> {
+    const COUNTERS: &str = "SELECT last_insert_rowid(), changes(), total_changes()";
+    let counters = |executor: &sql::Executor| executor.query_one::<(u8, u8, u8)>(COUNTERS, ());
+    let one = sql::open("default")?;
+    let other = sql::open("default")?;
+    one.execute("CREATE TABLE lots (id INTEGER PRIMARY KEY)", ())?;
+
+    assert_eq!(one.execute("INSERT INTO lots VALUES (10), (11)", ())?, 2);
+    assert_eq!(counters(&other)?, (0, 0, 0));
+    assert_eq!(other.execute("INSERT INTO lots VALUES (20)", ())?, 1);
+    fails(one.execute("INSERT INTO lots VALUES (30), (10)", ()), ErrorKind::Constraint);
+    assert_eq!((counters(&one)?, counters(&other)?), ((11, 2, 2), (20, 1, 1)));
+
+    let transaction = one.begin()?;
+    transaction.execute("INSERT INTO lots VALUES (last_insert_rowid() + 1)", ())?;
+    assert_eq!(counters(&transaction)?, (12, 1, 3));
+    transaction.commit()?;
+    assert_eq!(other.execute("CREATE INDEX by_id ON lots (id)", ())?, 0);
+    assert_eq!((counters(&one)?, counters(&other)?), ((12, 1, 3), (20, 1, 1)));
     Ok(())
 }
 

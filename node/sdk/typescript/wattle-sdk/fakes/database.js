@@ -1,6 +1,7 @@
 // One SQLite database in memory, whose transaction and savepoints include the outbox.
 
 import { lower } from "../rows.js";
+import { INITIAL, lend, read } from "./counters.js";
 import { catchUp } from "./outbox.js";
 import { failure, state } from "./state.js";
 
@@ -17,10 +18,14 @@ const sqlite = await import("sql.js").then(
 /** A parameter, or a literal or comment, in which `$1` is none. */
 const TOKEN = /'[^']*'|"[^"]*"|`[^`]*`|--.*|\/\*[^]*?\*\/|[$?](\d+)(?:::\w+)?|(\?|[:@$]\w+)/g;
 
+/** A call of `total_changes`, or a literal, quoted name or comment, in which it is none. */
+const TOTAL = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--.*|\/\*[^]*?\*\/|(\btotal_changes\s*\(\s*\))/gi;
+
 export class Database {
   #sqlite;
   /** @type {object | undefined} The connection or transaction that has begun the open transaction. */ owner;
   /** @type {Savepoint[]} */ #savepoints = [];
+  /** @type {WeakMap<object, import("./counters.js").Counters>} Those of each connection. */ #counters = new WeakMap();
 
   /** @returns {Database} */
   static named(/** @type {string} */ name) {
@@ -40,19 +45,24 @@ export class Database {
   }
 
   /** @returns {{ columns: string[], rows: Variant[][], changed: bigint }} */
-  run(/** @type {string} */ statement, /** @type {Variant[]} */ params = []) {
+  run(/** @type {string} */ statement, /** @type {Variant[]} */ params = [], /** @type {object} */ connection = this) {
     return classifying(() => {
       const text = numbered(statement, params.length);
-      if ([...this.#sqlite.iterateStatements(text)].length !== 1) throw new Error("expected exactly one statement");
-      const total = () => this.#sqlite.exec("SELECT total_changes()")[0].values[0][0];
-      const before = total();
-      const prepared = this.#sqlite.prepare(text);
+      const [columns, ...others] = Array.from(this.#sqlite.iterateStatements(text), (one) => one.getColumnNames());
+      if (!columns || others.length > 0) throw new Error("expected exactly one statement");
+      const before = this.#counters.get(connection) ?? INITIAL;
+      const ofOthers = lend(this.#sqlite, before);
+      // sql.js can't replace the function with one that returns an integer.
+      const prepared = this.#sqlite.prepare(text.replace(TOTAL, (token, call) => (call ? `(${call} - (${ofOthers}))` : token)));
       const exact = /** @type {WithBigInts} */ (prepared);
       try {
         exact.bind(params.map(({ val = null }) => val));
         const rows = [];
         while (prepared.step()) rows.push(exact.get(null, { useBigInt: true }).map(lower));
-        return { columns: prepared.getColumnNames(), rows, changed: BigInt(total() === before ? 0 : this.#sqlite.getRowsModified()) };
+        // A statement that fails does not count.
+        const after = read(this.#sqlite, ofOthers);
+        this.#counters.set(connection, after);
+        return { columns, rows, changed: BigInt(after.total === before.total ? 0 : after.changes) };
       } finally {
         prepared.free();
       }
@@ -60,14 +70,16 @@ export class Database {
   }
 
   /** Runs a statement beside the open transaction. As on a node, a read sees what is committed, and a write fails. */
-  readCommitted(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
+  readCommitted(/** @type {string} */ statement, /** @type {Variant[]} */ params, /** @type {object} */ connection) {
     // sql.js can only attach another's file, so these would describe the reader's own, empty database.
     if (/\b(sqlite_master|sqlite_schema|main\.|pragma)/i.test(statement)) throw busy();
     const reader = new Database();
     try {
       const [[, , file]] = this.#sqlite.exec("PRAGMA database_list")[0].values;
+      reader.#counters = this.#counters;
+      lend(reader.#sqlite, this.#counters.get(connection) ?? INITIAL);
       reader.#sqlite.run("ATTACH ? AS committed", [file]).run("PRAGMA query_only = ON");
-      return reader.run(statement, params);
+      return reader.run(statement, params, connection);
     } catch (error) {
       throw String(error).includes("readonly database") ? busy() : error;
     } finally {

@@ -35,9 +35,9 @@ export class Connection {
   query(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
     const control = controlOf(statement, params);
     const database = Database.named(this.#name);
-    if (!control && database.owner && database.owner !== this) return database.readCommitted(statement, params);
+    if (!control && database.owner && database.owner !== this) return database.readCommitted(statement, params, this);
     try {
-      if (!control) return this.#usable(database).run(statement, params);
+      if (!control) return this.#usable(database).run(statement, params, this);
       this.#control(database, control, statement);
       return NOTHING;
     } catch (error) {
@@ -53,7 +53,7 @@ export class Connection {
 
   begin() {
     const database = Database.named(this.#name);
-    const transaction = new Transaction(database);
+    const transaction = new Transaction(database, this);
     this.#begin(database, transaction);
     return transaction;
   }
@@ -98,6 +98,7 @@ export class Connection {
 /** A transaction of the function `begin`, which the first error rolls back. */
 export class Transaction {
   #database;
+  #connection;
   #hasBlock = false;
 
   static rollBack(/** @type {Transaction} */ transaction) {
@@ -108,8 +109,9 @@ export class Transaction {
     transaction.#usable().commit();
   }
 
-  constructor(/** @type {Database} */ database) {
+  constructor(/** @type {Database} */ database, /** @type {Connection} */ connection) {
     this.#database = database;
+    this.#connection = connection;
   }
 
   execute(/** @type {string} */ statement, /** @type {Variant[]} */ params) {
@@ -120,7 +122,7 @@ export class Transaction {
     const database = this.#usable();
     try {
       const control = controlOf(statement, params);
-      if (!control) return database.run(statement, params);
+      if (!control) return database.run(statement, params, this.#connection);
       if (control.kind === "begin") this.#openBlock();
       else if (control.kind === "end") this.#closeBlock(control.commits, control.chains);
       else database.savepoint(control.kind, control.name, statement);

@@ -18,13 +18,13 @@ export declare class Database {
     constructor();
     close(): void;
     /** @returns {{ columns: string[], rows: Variant[][], changed: bigint }} */
-    run(/** @type {string} */ statement: string, /** @type {Variant[]} */ params?: Variant[]): {
+    run(/** @type {string} */ statement: string, /** @type {Variant[]} */ params?: Variant[], /** @type {object} */ connection?: object): {
         columns: string[];
         rows: Variant[][];
         changed: bigint;
     };
     /** Runs a statement beside the open transaction. As on a node, a read sees what is committed, and a write fails. */
-    readCommitted(/** @type {string} */ statement: string, /** @type {Variant[]} */ params: Variant[]): {
+    readCommitted(/** @type {string} */ statement: string, /** @type {Variant[]} */ params: Variant[], /** @type {object} */ connection: object): {
         columns: string[];
         rows: Variant[][];
         changed: bigint;

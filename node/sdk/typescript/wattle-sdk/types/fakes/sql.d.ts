@@ -19,7 +19,7 @@ export declare class Transaction {
     #private;
     static rollBack(/** @type {Transaction} */ transaction: Transaction): void;
     static commit(/** @type {Transaction} */ transaction: Transaction): void;
-    constructor(/** @type {Database} */ database: Database);
+    constructor(/** @type {Database} */ database: Database, /** @type {Connection} */ connection: Connection);
     execute(/** @type {string} */ statement: string, /** @type {Variant[]} */ params: Variant[]): bigint;
     query(/** @type {string} */ statement: string, /** @type {Variant[]} */ params: Variant[]): {
         columns: string[];
