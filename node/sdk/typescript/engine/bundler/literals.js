@@ -1,15 +1,17 @@
 // Turns the regular expressions that the engine would get wrong into calls of `RegExp`, which the prelude corrects.
 
-import { needsCases } from "../runtime/patterns.js";
+import { hasProperties, needsCases } from "../runtime/patterns.js";
 import { walk } from "./survey.js";
 
 /** @import { Plugin } from "rolldown" */
 /** @import { Node } from "./survey.js" */
 
-/** The flags `i` and `v`, or a modifier with `i`. Other modules need no parsing. */
-const MAY_BE_WRONG = /\/[dgmsuy]*[iv][dgimsuvy]*\b|\(\?[ms]*i/;
+/** The flags `i` and `v`, a modifier with `i`, or a property escape. Other modules need no parsing. */
+const MAY_BE_WRONG = /\/[dgmsuy]*[iv][dgimsuvy]*\b|\(\?[ms]*i|\\[pP]\{/;
 
-/** @type {Plugin["transform"]} It precedes jco's rewriting of property escapes, which gets some wrong with the flag `i`. */
+const PROPERTY_OF_STRINGS = /\\p\{(Basic_Emoji|Emoji_Keycap_Sequence|RGI_)/;
+
+/** @type {Plugin["transform"]} It precedes jco's rewriting of property escapes, which changes `source`, and gets some wrong with `i`. */
 export const transform = {
   order: "pre",
   handler(code, _id, { moduleType }) {
@@ -35,7 +37,7 @@ export const transform = {
   },
 };
 
-/** jco itself replaces the flag `v` where there is a property escape, and also knows those of strings, such as `\p{RGI_Emoji}`. */
+/** Only jco knows the properties of strings, such as `\p{RGI_Emoji}`. It also replaces the flag `v` there. */
 function isWrong(/** @type {{ pattern: string, flags: string }} */ { pattern, flags }) {
-  return needsCases(pattern, flags) || (flags.includes("v") && !/\\[pP]\{/.test(pattern));
+  return needsCases(pattern, flags) || ((flags.includes("v") || hasProperties(pattern, flags)) && !PROPERTY_OF_STRINGS.test(pattern));
 }

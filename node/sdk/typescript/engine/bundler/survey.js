@@ -12,6 +12,7 @@ import { isOwn } from "../positions.js";
  * @property {Set<string>} tags Other strings that may be meant as locales.
  * @property {string[]} variables The variables at its top level.
  * @property {string[]} exports The variables that it exports.
+ * @property {Position[]} evaluations Where the author's code calls `eval` or `Function`.
  * @property {(word: string) => boolean} mentions
  * @property {(name: string) => Position | undefined} reliesOn Where the author's code uses a global, or `Intl.NAME`, without a test for it.
  */
@@ -26,8 +27,8 @@ const TAKES_LOCALES = /^(toLocale(Date|Time)?String|(DateTime|Number|List|Relati
  * @returns {Uses}
  */
 export function survey(program, code, sourceOf) {
-  /** @type {Pick<Uses, "members" | "strings" | "locales" | "tags" | "exports">} */
-  const uses = { members: new Set(), strings: new Set(), locales: new Set(), tags: new Set(), exports: [] };
+  /** @type {Pick<Uses, "members" | "strings" | "locales" | "tags" | "exports" | "evaluations">} */
+  const uses = { members: new Set(), strings: new Set(), locales: new Set(), tags: new Set(), exports: [], evaluations: [] };
   /** @type {Map<string, number[]>} */
   const references = new Map();
   /** @type {Set<string>} The names that are declared somewhere, or tested with `typeof`. */
@@ -45,6 +46,8 @@ export function survey(program, code, sourceOf) {
     if (node.type === "Literal" && LANGUAGE_AND_REGION.test(text) && inOwnCode(node.start)) uses.tags.add(text);
     if (node.type === "Property" && nameOf(node.key) === "locale") addLiterals(uses.tags, node.value);
     if (node.callee && TAKES_LOCALES.test(nameOf(node.callee.property ?? node.callee))) addLiterals(uses.locales, node.arguments[0]);
+    const evaluation = node.callee && /^(eval|Function)$/.test(globalOf(node.callee)) && inOwnCode(node.start);
+    if (evaluation) uses.evaluations.push(evaluation);
     if (node.type === "ExportSpecifier") uses.exports.push(node.local.name);
 
     const isAssigned = parent.type === "AssignmentExpression" && field === "left";
@@ -96,6 +99,15 @@ export function walk(root, visit) {
 /** @returns {string} */
 function nameOf(/** @type {Node} */ key) {
   return key.name ?? String(key.value);
+}
+
+/**
+ * The name in `name`, `globalThis.name` or `(0, name)`.
+ * @returns {string}
+ */
+function globalOf(/** @type {Node} */ node) {
+  const inner = node.expression ?? node.expressions?.at(-1) ?? (node.object?.name === "globalThis" ? node.property : undefined);
+  return inner?.type ? globalOf(inner) : (node.name ?? "");
 }
 
 function addLiterals(/** @type {Set<string>} */ strings, /** @type {Node | undefined} */ node) {

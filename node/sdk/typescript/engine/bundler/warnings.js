@@ -41,6 +41,10 @@ export function* warnings(uses, imports, builtins) {
     const position = uses.reliesOn(name);
     if (position) yield `${position.file}:${position.line}: ${name} does not exist in a component, so this code will throw an exception`;
   }
+  for (const { file, line } of uses.evaluations.toSorted((a, b) => a.line - b.line)) {
+    yield `${file}:${line}: the build can't see the code that is evaluated here. A regular expression literal in it with the flag i or v ` +
+      "may match differently than in Node.js, so use new RegExp there";
+  }
   for (const id of imports.filter((id) => id.startsWith("jco:node/"))) {
     const name = id.replace(/^jco:node\/|@.*/g, "").replaceAll("-", "_");
     const cause = builtins.has(name) ? `${builtins.get(name)} imports node:${name}, which` : "a module of Node.js";

@@ -41,8 +41,18 @@ const Native = RegExp;
 
 /** Whether the engine by itself may miss a letter in another case. */
 export function needsCases(/** @type {string} */ pattern, /** @type {string} */ flags) {
-  if (!flags.includes("i") && !CASE_MODIFIER.test(pattern)) return false;
-  return /[uv]/.test(flags) || BEYOND_ASCII.test(pattern) || BACKREFERENCE.test(pattern);
+  if (!flags.includes("i") && !(pattern.includes("(?") && CASE_MODIFIER.test(pattern))) return false;
+  return isUnicode(flags) || BEYOND_ASCII.test(pattern) || BACKREFERENCE.test(pattern);
+}
+
+/** Whether a pattern may have a property escape. */
+export function hasProperties(/** @type {string} */ pattern, /** @type {string} */ flags) {
+  return isUnicode(flags) && (pattern.includes("\\p{") || pattern.includes("\\P{"));
+}
+
+/** Each `new RegExp` asks this. A regular expression here would overwrite `RegExp.$1`. */
+function isUnicode(/** @type {string} */ flags) {
+  return flags.includes("u") || flags.includes("v");
 }
 
 /**
@@ -52,7 +62,7 @@ export function needsCases(/** @type {string} */ pattern, /** @type {string} */ 
  * @param {Record<string, string>} classes The members of a character class for each escape.
  */
 export function expandProperties(pattern, flags, classes) {
-  if (!/[uv]/.test(flags) || !/\\[pP]\{/.test(pattern)) return pattern;
+  if (!hasProperties(pattern, flags)) return pattern;
   // Only the flag `v` lets classes nest.
   const nests = flags.includes("v");
   let isInClass = false;
@@ -81,6 +91,7 @@ export function expandCases(pattern, flags, groups) {
   let source = "";
   let capturesLetters = false;
   let hasBackreference = false;
+  let hasModifier = false;
 
   for (let position = 0; position < pattern.length;) {
     const tokens = TOKENS[depth > 0 ? "nested" : mode];
@@ -94,6 +105,7 @@ export function expandCases(pattern, flags, groups) {
       if (scope.ignoresCase && token !== "--" && token !== "&&") token = `[${withCases(token, mode, groups)}]`;
     } else if (token[0] === "(") {
       enclosing.push(scope);
+      hasModifier ||= CASE_MODIFIER.test(token);
       const ignoresCase = CASE_MODIFIER.test(token) ? !/-.*i/.test(token) : scope.ignoresCase;
       scope = { ignoresCase, isCaptured: scope.isCaptured || token === "(" || token.endsWith(">") };
     } else if (token === ")") {
@@ -108,7 +120,7 @@ export function expandCases(pattern, flags, groups) {
   }
 
   const repeatsLetters = capturesLetters && hasBackreference;
-  if (repeatsLetters && CASE_MODIFIER.test(pattern)) {
+  if (repeatsLetters && hasModifier) {
     throw new SyntaxError(`the engine can't ignore case in a backreference beside (?i:…) or (?-i:…); use only the flag i in /${pattern}/`);
   }
   return { source, repeatsLetters };

@@ -1,7 +1,7 @@
 // A `RegExp` that rewrites the patterns which the engine would refuse or get wrong. The build turns such literals into calls of it.
 
 import { define } from "./define.js";
-import { casesOf, expandCases, expandProperties, needsCases } from "./patterns.js";
+import { casesOf, expandCases, expandProperties, hasProperties, needsCases } from "./patterns.js";
 
 /** Maximum number of rewritten patterns that are kept. A literal in a function asks for the same one in each call. */
 const MOST_CACHED = 256;
@@ -10,16 +10,25 @@ const Native = RegExp;
 const { compile, exec } = Native.prototype;
 const nativeSource = /** @type {(this: RegExp) => string} */ (Object.getOwnPropertyDescriptor(Native.prototype, "source")?.get);
 
-/** The methods of a regular expression with the flag `v`. The engine's own reliably step over whole characters only if they see `u`. */
-const WHOLE_CHARACTERS = Object.fromEntries(
-  /** @type {const} */ ([Symbol.match, Symbol.matchAll, Symbol.replace, Symbol.split]).map((name) => {
-    /** @this {RegExp} */
-    function value(/** @type {unknown[]} */ ...values) {
-      return Reflect.apply(Native.prototype[name], withFlagU(this), values);
-    }
-    return [name, { value, writable: true, configurable: true }];
-  }),
-);
+/** @type {WeakMap<RegExp, RegExp["exec"]>} */
+const foldingExecs = new WeakMap();
+
+/** The methods of a regular expression with the flag `v` or a folding `exec`. On the prototype, they would slow down all others. */
+const METHODS = Object.create(Native.prototype);
+define(METHODS, {
+  /** @this {RegExp} */
+  exec(/** @type {string} */ text) {
+    return (foldingExecs.get(this) ?? exec).call(this, text);
+  },
+});
+for (const name of /** @type {const} */ ([Symbol.match, Symbol.matchAll, Symbol.replace, Symbol.split])) {
+  /** @this {RegExp} */
+  function value(/** @type {unknown[]} */ ...values) {
+    return Reflect.apply(Native.prototype[name], standIn(this), values);
+  }
+  Object.defineProperty(METHODS, name, { value, writable: true, configurable: true });
+}
+const DESCRIPTORS = Object.getOwnPropertyDescriptors(METHODS);
 
 /**
  * @param {Record<string, string>} classes The members of a character class for each property escape.
@@ -31,12 +40,19 @@ export function install(classes, cases) {
   /** @type {Map<string, ReturnType<typeof rewrite>>} */
   const cache = new Map();
 
+  /** @this {RegExp} */
+  function authorsSource() {
+    return sources.get(this) ?? nativeSource.call(this);
+  }
+
   /** @type {(values: any[], make: (values: any[]) => RegExp) => RegExp} */
   function create(values, make) {
-    const isCopy = values[0] instanceof Native;
-    const pattern = isCopy ? values[0].source : String(values[0] ?? "");
-    const flags = String(values[1] ?? (isCopy ? values[0].flags : ""));
-    if (!/[uv]/.test(flags) && !needsCases(pattern, flags)) return make(sources.has(values[0]) ? [pattern, flags] : values);
+    const [first = "", second] = values;
+    const isCopy = first instanceof Native || Boolean(first?.[Symbol.match]);
+    const pattern = first instanceof Native ? authorsSource.call(first) : String(isCopy ? first.source : first);
+    const flags = String(second !== undefined ? second : isCopy ? first.flags : "");
+    const isRight = !flags.includes("v") && !hasProperties(pattern, flags) && !needsCases(pattern, flags);
+    if (isRight) return make([pattern, flags]);
 
     const key = `${flags}/${pattern}`;
     const rewritten = cache.get(key) ?? rewrite(pattern, flags, classes, cases);
@@ -45,8 +61,8 @@ export function install(classes, cases) {
 
     const made = make([rewritten.source, flags]);
     sources.set(made, rewritten.original);
-    if (rewritten.exec) define(made, { exec: rewritten.exec, constructor: copier });
-    if (flags.includes("v")) Object.defineProperties(made, WHOLE_CHARACTERS);
+    if (rewritten.exec) foldingExecs.set(made, rewritten.exec);
+    if (rewritten.exec || flags.includes("v")) addMethods(made);
     return made;
   }
 
@@ -56,25 +72,20 @@ export function install(classes, cases) {
     apply: (_, __, [pattern, flags]) => (pattern instanceof Native && flags === undefined ? pattern : new constructor(pattern, flags)),
   };
   const constructor = new Proxy(Native, handler);
-  // `split` is many times slower if its copy does not come from the engine's constructor. Only a copy that needs its own `exec` doesn't.
-  const copier = new Proxy(Native, handler);
+  // `split` is many times slower if its copy does not come from the engine's constructor.
   Object.defineProperty(Native, Symbol.species, {
     get() {
       return this === constructor ? Native : this;
     },
   });
-  Object.defineProperty(Native.prototype, "source", {
-    get() {
-      return sources.get(this) ?? nativeSource.call(this);
-    },
-  });
+  Object.defineProperty(Native.prototype, "source", { get: authorsSource });
   define(Native.prototype, {
     constructor,
     /** @this {RegExp} */
     compile(/** @type {unknown[]} */ ...values) {
       return create(values, (fitted) => {
         sources.delete(this);
-        for (const name of ["exec", "constructor", ...Reflect.ownKeys(WHOLE_CHARACTERS)]) Reflect.deleteProperty(this, name);
+        foldingExecs.delete(this);
         return Reflect.apply(compile, this, fitted);
       });
     },
@@ -90,17 +101,21 @@ export function install(classes, cases) {
  */
 function rewrite(pattern, flags, classes, cases) {
   const expanded = expandProperties(pattern, flags, classes);
-  // This reports a malformed pattern, which its rewriting could make valid.
-  const checked = new Native(
-    expanded === pattern ? pattern : pattern.replace(/\\[pP]\{[\w=]+\}|(\\[^])/g, (_, other) => other ?? "\\d"),
-    flags,
-  );
-  const original = expanded === pattern ? nativeSource.call(checked) : pattern;
+  const original = sourceOf(pattern, flags);
   if (!needsCases(pattern, flags)) return { original, source: expanded };
 
   const groups = /[uv]/.test(flags) ? cases.unicode : cases.legacy;
   const { source, repeatsLetters } = expandCases(expanded, flags, groups);
   return { original, source, exec: repeatsLetters ? foldingExec(source, flags, groups) : undefined };
+}
+
+/** The engine's `source` for a pattern. This also reports a malformed one, which its rewriting could make valid. */
+function sourceOf(/** @type {string} */ pattern, /** @type {string} */ flags) {
+  if (!hasProperties(pattern, flags)) return nativeSource.call(new Native(pattern, flags));
+  /** @type {string[]} */
+  const escapes = [];
+  const known = pattern.replace(/(\\[pP]\{[\w=]+\}|\\d)|\\[^]/g, (token, escape) => (escape && escapes.push(escape) ? "\\d" : token));
+  return nativeSource.call(new Native(known, flags)).replace(/\\[^]/g, (token) => (token === "\\d" ? String(escapes.shift()) : token));
 }
 
 /** No pattern can add cases to a backreference. This searches a text whose letters are in one case, and returns parts of the original. */
@@ -117,7 +132,7 @@ function foldingExec(/** @type {string} */ source, /** @type {string} */ flags, 
 
     indexed.lastIndex = this.lastIndex;
     const match = indexed.exec(latest.folded);
-    this.lastIndex = indexed.lastIndex;
+    if (this.global || this.sticky) this.lastIndex = indexed.lastIndex;
     if (!match?.indices) return null;
     for (const [index, span] of match.indices.entries()) if (span) match[index] = text.slice(...span);
     for (const [name, span] of Object.entries(match.indices.groups ?? {}))
@@ -127,14 +142,28 @@ function foldingExec(/** @type {string} */ source, /** @type {string} */ flags, 
   };
 }
 
-/** @returns {object} A stand-in for a regular expression with the flag `v`. */
-function withFlagU(/** @type {RegExp} */ regexp) {
+/** A subclass gets the methods below its own, so that these stay in force and reach them with `super`. */
+function addMethods(/** @type {RegExp} */ regexp) {
+  let last = regexp;
+  while (![Native.prototype, METHODS, null].includes(Object.getPrototypeOf(last))) last = Object.getPrototypeOf(last);
+  if (last === regexp) Object.defineProperties(regexp, DESCRIPTORS);
+  else Object.setPrototypeOf(last, METHODS);
+}
+
+/**
+ * An object for the engine's methods. They reliably step over whole characters only if they see the flag `u`, and their copies lack `METHODS`.
+ * @returns {object}
+ */
+function standIn(/** @type {RegExp} */ regexp) {
   function Copy(/** @type {unknown} */ _, /** @type {string} */ flags) {
-    return withFlagU(new RegExp(regexp, flags.replace("u", "v")));
+    return standIn(Reflect.construct(regexp.constructor, [regexp, regexp.flags.includes("v") ? flags.replace("u", "v") : flags]));
   }
+  const flags = regexp.flags.replace("v", "u");
   return {
     constructor: { [Symbol.species]: Copy },
-    flags: regexp.flags.replace("v", "u"),
+    flags,
+    global: regexp.global,
+    unicode: flags.includes("u"),
     exec: (/** @type {string} */ text) => regexp.exec(text),
     get lastIndex() {
       return regexp.lastIndex;

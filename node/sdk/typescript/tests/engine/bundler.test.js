@@ -103,6 +103,29 @@ test("only the regular expressions that the engine gets wrong become calls", asy
   assert.match(own, /\/k\/i,\s+\/é\/u/);
 });
 
+test("a literal with a property escape keeps its source", async (context) => {
+  const { code } = await bundle(context, { "src/main.ts": "globalThis.all = [/\\p{Lu}/u, /\\p{RGI_Emoji}/v];" });
+  assert.ok(code.includes('new globalThis.RegExp("\\\\p{Lu}", "u")') && code.includes("/\\p{RGI_Emoji}/v"));
+  assert.equal(runInNewContext(`${code}\n;[all[0], all[0].test("Ä"), all[0].test("ä")].join()`), "/\\p{Lu}/u,true,false");
+});
+
+test("the build warns where the author's code evaluates a text", async (context) => {
+  const { warnings } = await bundle(context, {
+    "src/main.ts": [
+      'export { compile } from "library";',
+      "export const a = (text) => new Function(text);",
+      "export const b = (text) => (0, eval)(text);",
+      "export const c = (text) => globalThis.eval(text);",
+      "export const d = (redis) => redis instanceof Function || redis.eval();",
+    ].join("\n"),
+    "node_modules/library/index.js": "export const compile = (text) => new Function(text);",
+  });
+  assert.deepEqual(
+    warnings.map((text) => text.split(": the build can't see")[0]),
+    [2, 3, 4].map((line) => `warning: src/main.ts:${line}`),
+  );
+});
+
 test("a locale method that the build has not seen throws instead of ignoring its arguments", async (context) => {
   const { code } = await bundle(context, { "src/main.ts": "export {};" });
   const prelude = code.slice(0, code.indexOf("__wattle.traceErrors"));

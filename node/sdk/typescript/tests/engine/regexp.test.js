@@ -64,6 +64,40 @@ test("a rewritten expression and its copies show the author's source", () => {
   assert.deepEqual([new RegExp(own, "u").test("Ka"), own.constructor === RegExp, own.compile("a").source], [false, true, "a"]);
 });
 
+test("a subclass keeps its methods and its constructor", () => {
+  const [own, reference] = [RegExp, Native].map((Base) => {
+    class Tagging extends Base {
+      exec(text) {
+        const match = super.exec(text);
+        return match && Object.assign(match, { tag: "found" });
+      }
+      [Symbol.replace](text, replacement) {
+        return `<${super[Symbol.replace](text, replacement)}>`;
+      }
+    }
+    return ["giu", "gv", "g"].map((flags) => {
+      const twice = new Tagging("(.)\\1", flags);
+      return [twice.constructor === Tagging, [..."éÉ aa".matchAll(twice)], "éÉ aa".replace(twice, "$1")];
+    });
+  });
+  assert.deepEqual(own, reference);
+  assert.equal(Object.hasOwn(new (class extends RegExp {})("(.)\\1", "i"), "exec"), false);
+});
+
+test("a rewritten expression behaves as an ordinary one", () => {
+  const twice = Object.freeze(new RegExp("(.)\\1\\(?i", "i"));
+  assert.deepEqual([twice.constructor === RegExp, twice.test("éÉi")], [true, true]);
+  assert.equal("a😀".replaceAll(new RegExp("", "gv"), "-"), "-a-😀-");
+  for (const pattern of [null, undefined, "\\d/\\p{L}\n\\\\d", { [Symbol.match]: true, source: "é" }])
+    assert.equal(new RegExp(pattern, "iu").source, new Native(pattern, "iu").source);
+  assert.throws(() => new RegExp(/é/i, null), SyntaxError);
+});
+
+test("making an expression that needs no rewriting keeps the last match", () => {
+  /(b)/.test("abc");
+  assert.deepEqual([new RegExp("x", "u").source, RegExp.$1], ["x", "b"]);
+});
+
 test("what can't be rewritten is an error", () => {
   for (const [pattern, flags] of [
     ["[\\q{ab}]", "iv"],
