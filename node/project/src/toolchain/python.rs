@@ -36,14 +36,15 @@ pub(super) fn compile(
     check_sdk(part)?;
     let at = part.folder.join(scratch);
     let file_error = |why| BuildError::File { path: at.clone(), why };
-    loader::write(&at, &module, &ignored_by_git(&part.folder)).map_err(file_error)?;
     let bytecode = part.folder.join(BYTECODE);
     fs::create_dir_all(&bytecode).map_err(|why| BuildError::File { path: bytecode, why })?;
     let mut source = PathBuf::from(".");
+    let mut links = Vec::new();
     if staging::is_needed(&part.folder) {
         source = scratch.join("staged.source");
-        staging::stage(&part.folder, &part.folder.join(&source)).map_err(file_error)?;
+        links = staging::stage(&part.folder, &part.folder.join(&source)).map_err(file_error)?;
     }
+    loader::write(&at, &module, &ignored_by_git(&part.folder, &links)).map_err(file_error)?;
     let made = scratch.join("component.wasm");
     let Interfaces { folder, world } = part.interfaces();
     let mut componentize = process::command(&part.folder, "componentize-py");
@@ -80,15 +81,41 @@ fn check_sdk(part: &Part) -> Result<(), BuildError> {
     Err(BuildError::File { path, why: io::Error::other(why) })
 }
 
-/// Empty outside of a repository, or without Git.
-fn ignored_by_git(folder: &Path) -> String {
+/// The ignored paths in a folder and behind its `links`, each ended by a zero byte. Empty outside of a repository, or
+/// without Git.
+fn ignored_by_git(folder: &Path, links: &[PathBuf]) -> String {
     let list = ["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"];
-    process::output_of(folder, "git", &list).unwrap_or_default()
+    let mut ignored = process::output_of(folder, "git", &list).unwrap_or_default();
+    // Git follows no link.
+    for link in links {
+        let behind = process::output_of(&folder.join(link), "git", &list).unwrap_or_default();
+        let paths = behind.split_inclusive('\0');
+        ignored.extend(paths.map(|path| format!("{}/{path}", link.display())));
+    }
+    ignored
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::{Language, Project, Template, create};
+
+    #[test]
+    fn what_git_ignores_is_also_found_behind_links() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        for name in ["app/own.json", "shared/__init__.py", "shared/login.json"] {
+            fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+            fs::write(root.join(name), "").unwrap();
+        }
+        fs::write(root.join(".gitignore"), "*.json").unwrap();
+        std::os::unix::fs::symlink("../shared", root.join("app/common")).unwrap();
+        process::output_of(root, "git", &["init"]).unwrap();
+        process::output_of(root, "git", &["add", "."]).unwrap();
+
+        let ignored = ignored_by_git(&root.join("app"), &["common".into()]);
+        assert_eq!(ignored, "own.json\0common/login.json\0");
+    }
 
     #[test]
     fn a_link_to_an_sdk_without_settings_is_refused() {

@@ -4,7 +4,7 @@
 //! its interpreter accepts a symbolic link that leaves such a folder, so the staged folder has hard links.
 
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use walkdir::{DirEntry, WalkDir};
@@ -18,8 +18,9 @@ pub(super) fn is_needed(source: &Path) -> bool {
         || WalkDir::new(source).into_iter().flatten().any(|entry| is_of_another_component(&entry))
 }
 
-/// Mirrors `source` in `staged`. The code of nested components stays importable.
-pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<()> {
+/// Mirrors `source` in `staged`, and returns the relative paths of the links to folders that it has followed. The code
+/// of nested components stays importable.
+pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<Vec<PathBuf>> {
     // An interrupted build leaves its links behind.
     if staged.exists() {
         fs::remove_dir_all(staged)?;
@@ -28,6 +29,7 @@ pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<()> {
     let is_wanted = |entry: &DirEntry| !is_of_another_component(entry) && !is_of_a_tool(entry);
     let walk = WalkDir::new(source).follow_links(true).min_depth(1);
     let mut entries = walk.into_iter().filter_entry(is_wanted);
+    let mut links = Vec::new();
     while let Some(entry) = entries.next() {
         let entry = match entry {
             // A link that dangles, or leads to a folder that contains it.
@@ -35,7 +37,8 @@ pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<()> {
             other => other?,
         };
         let (from, kind) = (entry.path(), entry.file_type());
-        let to = staged.join(from.strip_prefix(source).map_err(io::Error::other)?);
+        let relative = from.strip_prefix(source).map_err(io::Error::other)?;
+        let to = staged.join(relative);
         if entry.path_is_symlink() && !links_to_code(&entry) {
             symlink(fs::read_link(from)?, to)?;
             if kind.is_dir() {
@@ -43,11 +46,12 @@ pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<()> {
             }
         } else if kind.is_dir() {
             fs::create_dir(to)?;
+            links.extend(entry.path_is_symlink().then(|| relative.to_owned()));
         } else if kind.is_file() && fs::hard_link(from.canonicalize()?, &to).is_err() {
             fs::copy(from, to)?;
         }
     }
-    Ok(())
+    Ok(links)
 }
 
 /// Whether it is a link to a module, to a folder of modules, or to a package's data. Others may lead to large trees.
@@ -122,7 +126,7 @@ mod tests {
         symlink("../page.html", source.join("wattle_sdk/page.html")).unwrap();
         symlink(".", source.join("wattle_sdk/loop")).unwrap();
 
-        stage(&source, &staged).unwrap();
+        assert_eq!(stage(&source, &staged).unwrap(), [Path::new("wattle_sdk")]);
         let entries = WalkDir::new(&staged).sort_by_file_name().into_iter().flatten();
         let files: Vec<_> = entries.filter(|entry| entry.file_type().is_file()).collect();
         let paths: Vec<_> = files.iter().map(DirEntry::path).collect();
