@@ -59,6 +59,25 @@ async fn the_tests_of_a_source_folder_run_against_the_built_component() {
 }
 
 #[tokio::test]
+async fn tests_get_a_wattle_although_its_file_was_replaced_during_the_build() {
+    let project = project_with("ledger", "");
+    let installed = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = installed.path().join("wattle");
+    fs::hard_link(paths::wattle(), &program).unwrap();
+    let build = format!("rm {0:?} && touch {0:?} && cp guest.wasm built.wasm", program.display());
+    let component = format!("source = '.'\nbuild = '{build}'\nwasm = 'built.wasm'\n{WITH_STORE}");
+    project.write("app.toml", format!("app = 'shop'\n[component.guest]\n{component}"));
+
+    let mut command = Command::new(program);
+    command.args(["test", "--", "sh", "-c", "wattle app ls >apps"]).current_dir(project.folder());
+    let log = project.folder().join("test.log");
+    let mut test = Process::start(command, &log);
+    test.end(PATIENCE).await;
+    let apps = fs::read_to_string(project.folder().join("apps")).unwrap_or_default();
+    assert!(apps.contains("shop"), "{}", test.log());
+}
+
+#[tokio::test]
 async fn tests_that_reach_no_component_fail_with_advice_that_works() {
     let subscription = "[[subscribe]]\ncomponent = 'guest'\nsubjects = ['notes.>']";
     let subscriber = project_with("ledger", &format!("{WITH_STORE}{subscription}"));

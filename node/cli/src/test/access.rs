@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +12,7 @@ use std::{env, fs, io};
 
 use anyhow::{Context as _, Result};
 use tokio::net::{TcpListener, TcpStream};
+use wattle_node_local::system::running_program;
 use wattle_project::TestCommand;
 
 use crate::dev::TemporaryNode;
@@ -52,7 +53,7 @@ impl NodeAccess {
         let programs = node.folder.join("bin");
         let install = || {
             fs::create_dir(&programs)?;
-            symlink(env::current_exe()?, node.folder.join("wattle"))?;
+            provide_program(&node.folder.join("wattle"))?;
             let (script, unset) = (programs.join("wattle"), OTHER_NODE.join(" "));
             fs::write(&script, format!("{SCRIPT}unset {unset}\nexec \"$folder/wattle\" \"$@\"\n"))?;
             fs::set_permissions(script, fs::Permissions::from_mode(0o700))
@@ -93,6 +94,14 @@ impl Environment {
                 command.env_remove(name);
             }
         })
+    }
+}
+
+/// Links `path` to this program, or copies the program if its file has been replaced or removed since it started.
+fn provide_program(path: &Path) -> io::Result<()> {
+    match env::current_exe() {
+        Ok(program) if program.exists() => symlink(program, path),
+        _ => fs::copy(running_program()?, path).map(drop),
     }
 }
 
