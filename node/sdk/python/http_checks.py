@@ -18,6 +18,7 @@ from wattle_sdk import _http
 from wattle_sdk._host import to_bytes
 
 LARGE = bytes(range(251)) * 2000
+CHUNKED = b"5\r\nlater\r\n0\r\n\r\n"
 
 
 def serve(request: _http.Request) -> _http.Response:
@@ -63,6 +64,10 @@ def check(server: str) -> None:
     for body in "first", "second":
         connection.request("PATCH", "/echo", body)
         assert json.load(connection.getresponse())[:3] == ["PATCH", "echo", body]
+    for framing, sent in ({"Content-Length": "5"}, b"later"), ({"Transfer-Encoding": "chunked"}, CHUNKED):
+        connection.request("PUT", "/echo", headers=framing)
+        connection.send(sent)
+        assert json.load(connection.getresponse())[2] == "later"
     connection.putrequest("GET", "/echo")
     connection.endheaders()
     assert json.load(connection.getresponse())[0] == "GET"
@@ -74,6 +79,10 @@ def check(server: str) -> None:
     assert isinstance(error_of(lambda: urlopen(f"{server}/short").read()), http.client.IncompleteRead | URLError)
     assert isinstance(error_of(lambda: urlopen(Request(server, headers={"X-Note": "a\r\nb: c"}))), ValueError)
     assert isinstance(error_of(lambda: urlopen(f"{server}/slow", timeout=0.5)), TimeoutError)
+    socket.setdefaulttimeout(0.5)
+    error = error_of(lambda: urlopen(f"{server}/slow"))
+    socket.setdefaulttimeout(None)
+    assert isinstance(error, TimeoutError), error
 
 
 def check_node(server: str) -> None:

@@ -34,6 +34,14 @@ class OutgoingRequests(unittest.TestCase):
         self.assertEqual((method, url, body), ("POST", "https://erp.example/orders", b"tea"))
         self.assertEqual(headers["content-length"], "3")
 
+    def test_a_request_that_would_change_on_its_way_is_refused(self) -> None:
+        with testing.serve_http(lambda _: testing.Response()) as requests:
+            for host in "a%2F.example", "a%3F.example", "a%23.example", "a.example@b":
+                self.assertRaisesRegex(URLError, "not a valid host", urlopen, f"http://{host}/")
+            request = Request("http://erp.example", headers={"X Note": "a", "If-Match": "7"})
+            self.assertRaisesRegex(ValueError, "invalid name", urlopen, request)
+        self.assertEqual(requests, [])
+
     def test_a_failure_to_connect_is_a_url_error(self) -> None:
         with testing.serve_http(mock.Mock(side_effect=ConnectionRefusedError)), self.assertRaises(URLError) as caught:
             urlopen("http://erp.example")

@@ -6,7 +6,10 @@ headers are its own.
 
 import http.client
 import io
+import re
+import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from email.errors import MissingHeaderBodySeparatorDefect
 from typing import Any, NamedTuple
 
 from ._host import to_bytes
@@ -51,7 +54,7 @@ def replacements(send: Send) -> list[tuple[type, str, Callable[..., None]]]:
     def request(connection: http.client.HTTPConnection, *arguments: Any, **options: Any) -> None:
         write_request(connection, *arguments, **options)
         # Not only in `getresponse`, because here `urllib` turns a failure to connect into a `URLError`.
-        if isinstance(connection.sock, _Socket):
+        if isinstance(connection.sock, _Socket) and not connection.sock.awaits_body():
             connection.sock.exchange()
 
     return [(plain, "connect", connect), (secure, "connect", connect), (plain, "request", request)]
@@ -68,10 +71,20 @@ class _Socket:
     def sendall(self, data: bytes) -> None:
         self._written.write(memoryview(data))
 
+    def awaits_body(self) -> bool:
+        """Whether the headers announce more than was written. The caller then adds the rest with `send`."""
+        head, _, body = self._written.getvalue().partition(b"\r\n\r\n")
+        if re.search(rb"(?im)^transfer-encoding:.*chunked", head):
+            return not body.endswith(b"0\r\n\r\n")
+        length = re.search(rb"(?im)^content-length: *(\d+)", head)
+        return length is not None and len(body) < int(length[1])
+
     def exchange(self) -> io.BufferedIOBase:
         timeout = self._connection.timeout
+        if not isinstance(timeout, int | float | None):
+            timeout = socket.getdefaulttimeout()
         try:
-            self._reply = _encode(self._send(self._request(), timeout if isinstance(timeout, int | float) else None))
+            self._reply = _encode(self._send(self._request(), timeout))
         except ResponseTimeout as error:
             self._reply = _Failure(TimeoutError(*error.args))
         except Exception:
@@ -94,6 +107,9 @@ class _Socket:
         if not target.startswith(("/", "?")) or vars(self._connection)["_tunnel_host"]:
             raise ValueError("a component can't send a request through a proxy: send it to the server itself")
         headers = http.client.parse_headers(self._written)
+        # The parser stops at a name that it does not accept, which would drop all later headers.
+        if any(isinstance(defect, MissingHeaderBodySeparatorDefect) for defect in headers.defects):
+            raise ValueError("a header has an invalid name: use only ASCII, without spaces")
         is_chunked = "chunked" in headers.get("transfer-encoding", "").lower()
         body = b"".join(_chunks(self._written)) if is_chunked else self._written.read()
 
@@ -107,6 +123,9 @@ class _Socket:
     def _authority(self, header: str | None) -> str:
         host, port = self._connection.host.lower(), self._connection.port
         host = f"[{host}]" if ":" in host else host if host.isascii() else host.encode("idna").decode()
+        # `urllib` decodes `a%2F.b` to `a/.b`, which in a URL would be the host `a`.
+        if re.search(r"[/?#@\\]", host):
+            raise OSError(f"`{host}` is not a valid host name")
         authority = host if port == self._connection.default_port else f"{host}:{port}"
         if header and header.lower() not in (authority, f"{host}:{port}"):
             raise ValueError(f"a component can't send the header `Host: {header}` to {authority}: leave it out")
