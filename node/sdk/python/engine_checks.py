@@ -1,5 +1,6 @@
 """What `wattle component build` adds to the engine. These checks mean something only on a node."""
 
+import gzip
 import io
 import os
 import random
@@ -9,6 +10,7 @@ import zipfile
 from datetime import datetime
 from importlib import import_module, resources
 from pathlib import Path
+from typing import Any
 from zoneinfo import ZoneInfo, available_timezones
 
 from http_checks import error_of
@@ -72,6 +74,21 @@ def temporary_files() -> None:
             assert one.read() == b"bc\0\0f"
         assert Path(named.name).read_bytes() == b"abc\0\0f"
     assert not os.path.exists(created.name) and not os.path.exists(named.name)
+
+    with tempfile.NamedTemporaryFile() as upload:
+        upload.write(gzip.compress(b"abc"))
+        upload.seek(0)
+        assert gzip.GzipFile(fileobj=upload).read() == b"abc"
+        assert os.access(upload.name, os.R_OK | os.W_OK)
+
+    options: dict[str, Any] = {"delete_on_close": False}  # since Python 3.12
+    with tempfile.NamedTemporaryFile(**options) as reopened:
+        name = reopened.name
+        reopened.close()
+        assert os.path.exists(name)
+    del reopened
+    assert not os.path.exists(name)
+
     for create in tempfile.mkstemp, tempfile.TemporaryDirectory:
         assert "no writable folder" in str(error_of(create))
 

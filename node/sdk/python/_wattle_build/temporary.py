@@ -1,6 +1,6 @@
 """Temporary files in the instance's memory, for packages such as openpyxl that can't do without them.
 
-They have names, by which `open`, `os.stat` and `os.remove` find them, but no descriptors.
+They have names, by which `open`, `os.stat`, `os.access` and `os.remove` find them, but no descriptors.
 """
 
 import errno
@@ -8,6 +8,7 @@ import io
 import os
 import stat
 import time
+import weakref
 from collections.abc import Callable
 from importlib import import_module
 from itertools import count
@@ -22,9 +23,15 @@ _numbers = count(1)
 
 
 def mount() -> None:
-    for names, substitute in (["open"], _open), (["stat", "lstat"], _stat), (["remove", "unlink"], _remove):
-        for name in names:
-            replace(name, substitute, _find, is_preferred=True)
+    for name, substitute in (
+        ("open", _open),
+        ("stat", _stat),
+        ("lstat", _stat),
+        ("access", _access),
+        ("remove", _remove),
+        ("unlink", _remove),
+    ):
+        replace(name, substitute, _find, is_preferred=True)
     tempfile = vars(import_module("tempfile"))
     tempfile.update(NamedTemporaryFile=_create, TemporaryFile=_create, _get_default_tempdir=_refuse_folder)
 
@@ -44,9 +51,12 @@ def _create(
 ) -> IO[Any]:
     path = f"/tmp/{'tmp' if prefix is None else prefix}{next(_numbers)}{suffix or ''}"
     _files[path] = bytearray()
-    # Without `delete_on_close`, the file lasts as long as the instance.
     on_close = (lambda: _files.pop(path, None)) if delete and delete_on_close else None
-    return _wrap(_File(path, mode, on_close), buffering, encoding, errors, newline)
+    file = _File(path, mode, on_close)
+    if delete and not delete_on_close:
+        # A reused instance would otherwise run out of memory.
+        weakref.finalize(file, _files.pop, path, None)
+    return _wrap(file, mode, buffering, encoding, errors, newline)
 
 
 def _open(
@@ -61,13 +71,15 @@ def _open(
 ) -> IO[Any]:
     if "x" in mode:
         raise OSError(errno.EEXIST, os.strerror(errno.EEXIST), path)
-    return _wrap(_File(path, mode, None), buffering, encoding, errors, newline)
+    return _wrap(_File(path, mode, None), mode, buffering, encoding, errors, newline)
 
 
-def _wrap(file: "_File", buffering: int, encoding: str | None, errors: str | None, newline: str | None) -> IO[Any]:
+def _wrap(
+    file: "_File", mode: str, buffering: int, encoding: str | None, errors: str | None, newline: str | None
+) -> IO[Any]:
     buffer: Any = io.BufferedRandom if "+" in file.mode else io.BufferedReader if file.readable() else io.BufferedWriter
     binary: Any = buffer(file) if buffering else file
-    return binary if "b" in file.mode else io.TextIOWrapper(binary, encoding, errors, newline, buffering == 1)
+    return binary if "b" in mode else io.TextIOWrapper(binary, encoding, errors, newline, buffering == 1)
 
 
 def _find(path: Any) -> str | None:
@@ -79,6 +91,10 @@ def _stat(path: str, **_options: object) -> os.stat_result:
     content, now = _files[path], int(time.time())
     exact = dict.fromkeys(["st_atime_ns", "st_mtime_ns", "st_ctime_ns"], now * 10**9)
     return os.stat_result((stat.S_IFREG | 0o600, id(content), 0, 1, 0, 0, len(content), now, now, now), exact)
+
+
+def _access(_path: str, mode: int, **_options: object) -> bool:
+    return not mode & os.X_OK
 
 
 def _remove(path: str, **_options: object) -> None:
@@ -93,7 +109,13 @@ class _File(io.RawIOBase):
     """One opening of a file, with its own position."""
 
     def __init__(self, path: str, mode: str, on_close: Callable[[], object] | None) -> None:
-        self.name, self.mode, self._on_close = path, mode, on_close
+        self.name = path
+        # As `FileIO` spells it. `gzip` overwrites a file whose mode begins with `w`.
+        if "+" in mode:
+            self.mode = "ab+" if "a" in mode else "rb+"
+        else:
+            self.mode = "ab" if "a" in mode else "rb" if "r" in mode else "wb"
+        self._on_close = on_close
         self._content = _files[path]
         if "w" in mode:
             self._content.clear()
