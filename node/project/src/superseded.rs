@@ -33,6 +33,10 @@ const GO_MODULES: [&str; 5] = [
     "github.com/spinframework/spin-go-sdk/v2",
 ];
 
+/// The words with which a build command may build something other than the package in its folder.
+const OTHER_PACKAGE: [&str; 7] =
+    ["cd", "-C", "-p", "--package", "--manifest-path", "--prefix", "--workspace"];
+
 /// The SDK of a component whose handler nodes don't call.
 #[derive(Debug)]
 pub(crate) struct SupersededSdk {
@@ -94,6 +98,8 @@ impl SupersededSdk {
             ("python", "build command")
         } else if command.contains("js2wasm") {
             ("javascript", "build command")
+        } else if command.split([' ', '=', '(', ';']).any(|word| OTHER_PACKAGE.contains(&word)) {
+            return None;
         } else if command.contains("npm run build") {
             let package: serde_json::Value = serde_json::from_str(&read("package.json")?).ok()?;
             let script = package.pointer("/scripts/build")?.as_str()?;

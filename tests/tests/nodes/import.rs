@@ -49,6 +49,8 @@ async fn a_superseded_sdk_is_recognized_in_the_sources_before_the_first_build() 
         ("tinygo build", go("github.com/spinframework/spin-go-sdk/v3"), None),
         ("cargo build", rust("{ git = 'x', tag = 'v0.6.0' }"), Some("version 2")),
         ("cargo build", rust("'1.5'"), Some("version 2")),
+        ("cd api && cargo build", rust("'1.5'"), None),
+        ("cargo build --manifest-path=api/Cargo.toml", rust("'1.5'"), None),
         ("cargo build", rust("{ version = '10.0' }"), None),
         ("cargo build", rust("{ path = '../sdk' }"), None),
         ("npm run build", npm("spin js2wasm a.js"), Some("@spinframework/spin-sdk")),
