@@ -145,6 +145,9 @@ impl Deploy {
             lines +=
                 &format!("  and on {more} more; all nodes are in: wattle status {name} --json\n");
         }
+        if app.manifest().gateway.is_some() {
+            lines += "  and at each site's URL; see: wattle site gateways --site NAME\n";
+        }
         print(&format!("{name} answers at\n{lines}"))
     }
 
