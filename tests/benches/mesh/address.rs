@@ -1,4 +1,4 @@
-//! The time until a site's URL works again after a fault, beside plain keepalived in front of nginx.
+//! The time until a site's URL works again after a fault, beside keepalived in front of nginx.
 
 mod plain;
 mod tablet;
@@ -68,9 +68,9 @@ enum Fault {
 }
 
 const FAULTS: [(Fault, &str); 3] = [
-    (Fault::Cable, "a site's URL works again after a pulled cable (plain keepalived)"),
-    (Fault::Kill, "the same after `kill -9` of the server"),
-    (Fault::Freeze, "the same after `SIGSTOP` of the server"),
+    (Fault::Cable, "a site's URL works again after a pulled cable (keepalived and nginx)"),
+    (Fault::Kill, "the same after `kill -9` of the server (keepalived with a check of nginx)"),
+    (Fault::Freeze, "the same after `SIGSTOP` of the server (keepalived with a check of nginx)"),
 ];
 
 /// Two machines that share a floating address.
@@ -88,29 +88,31 @@ trait Gateways {
 }
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
+    if !options.wants("address") {
+        return Ok(());
+    }
     eprintln!("a site's URL");
-    if !networks("address") || !programs("address", &["keepalived", "nginx"]) {
+    if !networks("address") || !programs("address", &["curl", "keepalived", "nginx"]) {
         for (_, what) in FAULTS {
-            let why = "it needs root, network namespaces, keepalived and nginx";
+            let why = "it needs root, network namespaces, curl, keepalived and nginx";
             report.compare(Comparison::missing(what, TARGET, why));
         }
         return Ok(());
     }
 
-    let (mut shop, mut plain) = (Shop::open().await?, PlainSite::open()?);
+    let mut shop = Shop::open().await?;
+    let mut plain = PlainSite::open()?;
     for (fault, what) in FAULTS {
         let [mut ours, mut theirs] = [const { Vec::new() }; 2];
         for round in 0..options.pick(5, 1) {
             // Each round begins at another point between two advertisements of VRRP.
             let rest = REST + Duration::from_millis(200) * round;
             ours.push(outage(&mut shop, rest, fault).await?);
-            // One outage without an end is enough to know.
-            if !theirs.contains(&None) {
-                theirs.push(outage(&mut plain, rest, fault).await?);
-            }
+            theirs.push(outage(&mut plain, rest, fault).await?);
         }
         let slowest = ours.iter().map(|it| it.unwrap_or(f64::INFINITY)).reduce(f64::max);
-        let (ours, theirs) = (describe(&ours), describe(&theirs));
+        let ours = describe(&ours);
+        let theirs = describe(&theirs);
         report.compare(Comparison { what, ours, theirs, found: slowest, target: TARGET });
     }
     Ok(())
@@ -172,7 +174,7 @@ struct Shop {
 }
 
 struct Till {
-    keeper: Process,
+    _keeper: Process,
     node: Node,
     name: &'static str,
     place: Place,
@@ -180,7 +182,8 @@ struct Till {
 
 impl Shop {
     async fn open() -> Result<Self> {
-        let (site, mut network) = (Site::new()?, Network::new());
+        let site = Site::new()?;
+        let mut network = Network::new();
         let at_office = network.place();
         let office = site.start_in("office", &at_office, &["--label", "cell=hq"]).await?;
         let join = at_office.join_address();
@@ -193,7 +196,7 @@ impl Shop {
             keeper.args(["node", "keep-address", "--data"]).arg(site.path(name));
             keeper.env("RUNTIME_DIRECTORY", site.path(""));
             let keeper = Process::start(keeper, &site.path(&format!("{name}-keeper.log")));
-            tills.push(Till { keeper, node, name, place });
+            tills.push(Till { _keeper: keeper, node, name, place });
         }
         office.sees(tills.len()).await?;
 
@@ -232,13 +235,6 @@ impl Gateways for Shop {
         let ready = endpoints.filter(|it| it.get("not_ready").is_none_or(Value::is_null)).count();
         ensure!(ready == self.tills.len(), "{ready} tills are ready: {report}");
         Ok(())
-    }
-}
-
-impl Drop for Till {
-    fn drop(&mut self) {
-        // Unlike SIGKILL, this stops its keepalived.
-        self.keeper.terminate();
     }
 }
 

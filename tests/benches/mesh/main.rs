@@ -184,11 +184,10 @@ async fn measure(options: &Options) -> Result<()> {
         idle::measure(options, &mut report).await?;
     }
     let mut scripted = Report::default();
-    typescript::measure(options, &mut scripted).await?;
+    // These depend on a registry or on root, so their failure waits until the other sections are written.
+    let typescript = typescript::measure(options, &mut scripted).await;
     let mut floating = Report::default();
-    if options.wants("address") {
-        address::measure(options, &mut floating).await?;
-    }
+    let address = address::measure(options, &mut floating).await;
     let mut over_lines = Report::default();
     let lines = lines::measure(options, &mut over_lines);
     let path = places::root().join(RESULTS_FILE);
@@ -198,8 +197,8 @@ async fn measure(options: &Options) -> Result<()> {
         ("Hardening", hardening, options.measures_all(&["hardened"])),
         ("Bundles", carried, options.measures_all(&["bundles"])),
         ("History and copies", followed, options.measures_all(&history::ROWS)),
-        ("TypeScript", scripted, options.measures_all(&typescript::ROWS)),
-        ("A site's URL", floating, options.measures_all(&["address"])),
+        ("TypeScript", scripted, typescript.is_ok() && options.measures_all(&typescript::ROWS)),
+        ("A site's URL", floating, address.is_ok() && options.measures_all(&["address"])),
         ("Lines", over_lines, lines.is_ok() && options.measures_all(&lines::ROWS)),
     ] {
         println!("\n{}", report.tables(true));
@@ -208,5 +207,5 @@ async fn measure(options: &Options) -> Result<()> {
             println!("written to \"{section}\" in {RESULTS_FILE}");
         }
     }
-    lines
+    typescript.and(address).and(lines)
 }

@@ -102,15 +102,16 @@ fn build(project: &Path) -> Result<()> {
 }
 
 async fn start_workerd(project: &Path) -> Result<(Process, SocketAddr)> {
-    let program = |name: &str| {
-        let mut command = Command::new(project.join("node_modules/.bin").join(name));
-        command.current_dir(project);
-        command
-    };
     let bundle = ["src/worker.js", "--bundle", "--format=esm", "--outfile=src/bundle.js"];
-    run(program("esbuild").args(bundle).arg("--external:cloudflare:workers"))?;
+    let mut esbuild = Command::new(project.join("node_modules/.bin/esbuild"));
+    run(esbuild.args(bundle).arg("--external:cloudflare:workers").current_dir(project))?;
 
-    let (address, mut workerd) = (ports::tcp(), program("workerd"));
+    // The program in `.bin` may be a script, whose end would leave the server running.
+    let path =
+        run(Command::new("node").args(["-p", "require('workerd').default"]).current_dir(project))?;
+    let mut workerd = Command::new(path.trim());
+    workerd.current_dir(project);
+    let address = ports::tcp();
     fs::create_dir(project.join("storage"))?;
     workerd.args(["serve", "src/workerd.capnp", &format!("--socket-addr=http={address}")]);
     let workerd = Process::start(workerd, &project.join("workerd.log"));
@@ -181,7 +182,8 @@ async fn route(options: &Options, servers: [SocketAddr; 2], report: &mut Report)
         found: Some(ours.single.p50() / theirs.single.p50()),
         target: Target::AtMost(1.0),
     });
-    let (ours, theirs) = (median(&ours.rates), median(&theirs.rates));
+    let ours = median(&ours.rates);
+    let theirs = median(&theirs.rates);
     report.compare(Comparison {
         what: "a Hono route with one query, 32 connections, requests per second (workerd)",
         ours: grouped(ours),

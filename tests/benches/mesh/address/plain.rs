@@ -1,4 +1,4 @@
-//! Two machines with nginx, and keepalived with its default timers and no check of the server.
+//! Two machines with nginx, and keepalived with its default timers and a check of nginx.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub(super) struct PlainSite {
 }
 
 struct Machine {
-    keepalived: Process,
+    _keepalived: Process,
     nginx: Process,
     place: Place,
     folder: PathBuf,
@@ -29,16 +29,18 @@ struct Machine {
 
 impl PlainSite {
     pub(super) fn open() -> Result<Self> {
-        let (folder, mut network) = (tempfile::tempdir()?, Network::new());
+        let folder = tempfile::tempdir()?;
+        let mut network = Network::new();
         let certificate = Certificate::write(folder.path(), &ADDRESS.to_string());
 
         let mut machines = Vec::new();
         for name in ["first", "second"] {
-            let (place, folder) = (network.place(), folder.path().join(name));
+            let place = network.place();
+            let folder = folder.path().join(name);
             fs::create_dir(&folder)?;
             let keepalived = start_keepalived(&place, &folder)?;
             let nginx = start_nginx(&place, &folder, &certificate)?;
-            machines.push(Machine { keepalived, nginx, place, folder });
+            machines.push(Machine { _keepalived: keepalived, nginx, place, folder });
         }
         let tablet = Tablet::new(network.place(), &certificate.file)?;
         Ok(Self { machines, tablet, certificate, _folder: folder })
@@ -70,20 +72,17 @@ impl Gateways for PlainSite {
     }
 }
 
-impl Drop for Machine {
-    fn drop(&mut self) {
-        // Unlike SIGKILL, this stops its child process.
-        self.keepalived.terminate();
-    }
-}
-
 fn start_keepalived(place: &Place, folder: &Path) -> Result<Process> {
     let file = folder.join("keepalived.conf");
-    let instance = "interface eth0\nvirtual_router_id 1\nnopreempt";
-    fs::write(
-        &file,
-        format!("vrrp_instance site {{\n{instance}\nvirtual_ipaddress {{\n{ADDRESS}\n}}\n}}\n"),
-    )?;
+    let curl = servers::program("curl").context("no curl")?;
+    let check = format!("{} --fail --insecure --noproxy 127.0.0.1 --max-time 1", curl.display());
+    let configuration = format!(
+        "global_defs {{\nscript_user root\n}}\n\
+         vrrp_script nginx {{\nscript \"{check} https://127.0.0.1/\"\n}}\n\
+         vrrp_instance site {{\ninterface eth0\nvirtual_router_id 1\nnopreempt\n\
+         virtual_ipaddress {{\n{ADDRESS}\n}}\ntrack_script {{\nnginx\n}}\n}}\n"
+    );
+    fs::write(&file, configuration)?;
 
     let mut command = place.command(&servers::program("keepalived").context("no keepalived")?);
     command.args(["--dont-fork", "--log-console", "--no-syslog", "--vrrp", "--use-file"]).arg(file);
@@ -96,7 +95,8 @@ fn start_keepalived(place: &Place, folder: &Path) -> Result<Process> {
 }
 
 fn start_nginx(place: &Place, folder: &Path, certificate: &Certificate) -> Result<Process> {
-    let (file, key) = (certificate.file.display(), certificate.key.display());
+    let file = certificate.file.display();
+    let key = certificate.key.display();
     let server = format!(
         "server {{ listen 443 ssl; ssl_certificate {file}; ssl_certificate_key {key}; return 200; }}"
     );

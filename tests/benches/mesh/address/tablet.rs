@@ -43,7 +43,8 @@ impl Tablet {
 
     /// Sends requests until one succeeds; `None` if none does within `limit`.
     pub(super) async fn until_served(&self, limit: Duration) -> Option<()> {
-        let (mut ticks, mut requests) = (interval(INTERVAL), FuturesUnordered::new());
+        let mut ticks = interval(INTERVAL);
+        let mut requests = FuturesUnordered::new();
         let trying = async {
             loop {
                 tokio::select! {
