@@ -156,7 +156,9 @@ function addMethods(/** @type {RegExp} */ regexp) {
  */
 function standIn(/** @type {RegExp} */ regexp) {
   function Copy(/** @type {unknown} */ _, /** @type {string} */ flags) {
-    return standIn(Reflect.construct(regexp.constructor, [regexp, regexp.flags.includes("v") ? flags.replace("u", "v") : flags]));
+    const species = Reflect.get(regexp.constructor, Symbol.species) ?? Native;
+    const ownFlags = regexp.flags.includes("v") ? flags.replace("u", "v") : flags;
+    return standIn(Reflect.construct(species === Native ? RegExp : species, [regexp, ownFlags]));
   }
   const flags = regexp.flags.replace("v", "u");
   return {

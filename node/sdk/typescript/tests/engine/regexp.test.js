@@ -84,6 +84,16 @@ test("a subclass keeps its methods and its constructor", () => {
   assert.equal(Object.hasOwn(new (class extends RegExp {})("(.)\\1", "i"), "exec"), false);
 });
 
+test("a subclass is copied through its species", () => {
+  class Global extends RegExp {
+    static [Symbol.species] = RegExp;
+    constructor(pattern) {
+      super(pattern, "gv");
+    }
+  }
+  assert.deepEqual("ab,cd".split(new Global(",")), ["ab", "cd"]);
+});
+
 test("a rewritten expression behaves as an ordinary one", () => {
   const twice = Object.freeze(new RegExp("(.)\\1\\(?i", "i"));
   assert.deepEqual([twice.constructor === RegExp, twice.test("éÉi")], [true, true]);
