@@ -41,15 +41,21 @@ async fn a_plant_works_through_a_crash_and_a_cut_line_and_its_office_gets_everyt
     let mut sites = Sites::start(&project).await;
 
     sites.add_user("north", PLANT).await;
-    sites.has("north", "SELECT sensor FROM latest", "oven").await;
     let mut tablet = sites.log_in(PLANT).await;
     shows_live_values(&sites, &mut tablet, 100).await;
 
-    let holder = sites.holder().await;
-    sites.plant[holder].stop(Signal::KILL).await;
-    shows_live_values(&sites, &mut tablet, 170).await;
-    sites.plant[holder].up(&[]).await;
+    // The address moves, so each machine dies once, with whatever it runs and leads.
+    for celsius in [150, 200] {
+        let holder = sites.holder().await;
+        sites.plant[holder].stop(Signal::KILL).await;
+        shows_live_values(&sites, &mut tablet, celsius).await;
+        sites.plant[holder].up(&[]).await;
+    }
     sites.holder().await;
+    // A failover may store a reading twice.
+    let around_the_crashes = "SELECT DISTINCT CAST(celsius AS INTEGER) FROM readings \
+        WHERE sensor = 'dryer' AND celsius IN (101, 151, 201) ORDER BY 1";
+    sites.has("hq", around_the_crashes, "101 151 201").await;
 
     loses_no_reading_while_the_line_is_down(&sites, &mut tablet).await;
 

@@ -33,8 +33,11 @@ export function loginPage(problem = ""): Html {
 }
 
 export function overviewPage(overview: Overview): Html {
+  const isOffice = overview.plants.length > 0;
+  // A new plant has no reading yet, and its tablets must still get the first one.
+  const isPlant = overview.latest.length > 0 || !isOffice;
   return page(html`<p>Logged in as ${overview.user}</p>
-    ${overview.latest.length > 0 && plantSection(overview)} ${overview.plants.length > 0 && officeSection(overview)}`);
+    ${isPlant && plantSection(overview)} ${isOffice && officeSection(overview)}`);
 }
 
 function plantSection({ latest, alarms, recipe }: Overview): Html {

@@ -55,7 +55,8 @@ impl Sites {
         let folder = temporary.path();
         let mut network = Network::new();
         network.lay_link();
-        let (floor, desk) = (network.place(), network.place_behind_link());
+        let floor = network.place();
+        let desk = network.place_behind_link();
 
         let compile_time = format!("--compile-time={}", START_TIMEOUT.as_secs());
         let mut office = Machine::new(folder, "office", "office", network.place_behind_link());
@@ -173,7 +174,8 @@ impl Sites {
         office.wattle(&["mesh", "https"]).await.ok();
         project.deploy(office).await;
         office.wattle(&["site", "set", "hq", &format!("address={OFFICE}")]).await.ok();
-        let (address, plc) = (format!("address={PLANT}"), format!("plc={}", self.plc.address()));
+        let address = format!("address={PLANT}");
+        let plc = format!("plc={}", self.plc.address());
         office.wattle(&["site", "set", "north", &address, &plc]).await.ok();
         fs::write(self.root(), office.wattle(&["mesh", "https", "root"]).await.ok()).unwrap();
     }
