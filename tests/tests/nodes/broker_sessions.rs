@@ -58,7 +58,7 @@ impl Mosquitto {
         stream.read_exact(&mut vec![0; 4 + 4 * acknowledged + 2]).await.unwrap();
     }
 
-    /// The example `messages` on this broker. `provider` and `ledger` are further lines of those.
+    /// The app `messages` on this broker. `provider` and `ledger` are further lines of those.
     fn manifest(&self, subjects: &str, provider: &str, ledger: &str) -> ManifestText {
         let backend = format!(
             "backend = \"mqtt\"\nsettings = {{ url = \"mqtt://127.0.0.1:{}\" }}",

@@ -179,7 +179,8 @@ async fn route(
 
 /// The origin of a page at `target`, as browsers write it.
 fn origin_of(target: &http::Uri) -> String {
-    let (scheme, host) = (target.scheme_str().unwrap_or("http"), target.host().unwrap_or_default());
+    let scheme = target.scheme_str().unwrap_or("http");
+    let host = target.host().unwrap_or_default();
     match (scheme, target.port_u16()) {
         ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
         (_, Some(port)) => format!("{scheme}://{host}:{port}"),

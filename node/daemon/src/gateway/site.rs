@@ -105,7 +105,8 @@ impl SiteGateway {
         *self.keeper.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((Instant::now(), report));
 
-        let (served, mut addresses) = (self.served(), BTreeMap::new());
+        let served = self.served();
+        let mut addresses = BTreeMap::new();
         for one in &served.endpoints {
             if let Some(address) = one.endpoint.address {
                 *addresses.entry(address).or_insert(true) &=

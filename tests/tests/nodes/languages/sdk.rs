@@ -84,7 +84,7 @@ async fn the_typescript_sdk_works_on_a_node() {
         let prepare = r#"cp "$SDK"/tests/*.ts src && npm install $(node -p '
             const versions = require(process.env.SDK + "/package.json").devDependencies;
             ["drizzle-orm", "kysely"].map((name) => name + "@" + versions[name]).join(" ")')"#;
-        let (node, _mesh) = passes_in_a_new_project("typescript", prepare).await;
+        let (node, mesh) = passes_in_a_new_project("typescript", prepare).await;
 
         assert_eq!(get(node.http().await, "localhost", "/throw").await.status, 500);
         let source = paths::in_repository("node/sdk/typescript/tests/service.ts");
@@ -96,6 +96,14 @@ async fn the_typescript_sdk_works_on_a_node() {
             holds(logs.contains(&place), logs)
         })
         .await;
+
+        let manifest = mesh.folder().join("app.toml");
+        let text = fs::read_to_string(&manifest).unwrap();
+        fs::write(&manifest, text.replace("uses =", "limits = { reuse = 1000 }\nuses =")).unwrap();
+        run(&["apply", "--data", node.data().to_str().unwrap(), manifest.to_str().unwrap()]).await;
+        for _ in 0..10 {
+            assert_eq!(get(node.http().await, "localhost", "/events").await.status, 200);
+        }
     }
 }
 
