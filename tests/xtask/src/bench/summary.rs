@@ -61,8 +61,9 @@ fn ratio(dividend: &str, divisor: &str) -> Option<f64> {
     Some(dividend / divisor).filter(|ratio| unit == other_unit && ratio.is_normal())
 }
 
-/// The number and unit of a figure such as `1,820` or `773 µs`.
+/// The number and unit of a figure such as `1,820`, `773 µs` or `2.4 s, at most 2.6 s`.
 fn quantity(figure: &str) -> Option<(f64, &str)> {
+    let figure = figure.split(", ").next()?;
     let (number, unit) = figure.split_once(' ').unwrap_or((figure, ""));
     Some((number.replace(',', "").parse().ok()?, unit))
 }
@@ -73,6 +74,18 @@ const JOBS: &[Job] = &[
         peer: "wasmtime",
         kind: Kind::Rate,
         name: "HTTP hello, 32 connections, requests per second (wasmtime's handler in hyper)",
+    },
+    Job {
+        label: "TypeScript: Hono requests per second",
+        peer: "workerd",
+        kind: Kind::Rate,
+        name: "a Hono route with one query, 32 connections, requests per second (workerd)",
+    },
+    Job {
+        label: "TypeScript: a password login",
+        peer: "native hash",
+        kind: Kind::Time,
+        name: "a password login, p50 (the same hash in a native program)",
     },
     Job {
         label: "WebSocket echo",
@@ -147,6 +160,12 @@ const JOBS: &[Job] = &[
         name: "3 replicas: SQL transactions of `begin`, two statements and `commit`, the same",
     },
     Job {
+        label: "a site's URL: failover from a hung server",
+        peer: "keepalived",
+        kind: Kind::Time,
+        name: "the same after `SIGSTOP` of the server (keepalived with a check of nginx)",
+    },
+    Job {
         label: "memory of a node with one app",
         peer: "",
         kind: Kind::Memory,
@@ -169,6 +188,7 @@ mod tests {
     fn a_higher_rate_and_a_shorter_time_are_both_faster() {
         assert_eq!(speed(Kind::Rate, "1,000", "500"), Some(2.0));
         assert_eq!(speed(Kind::Time, "0.5 s", "1.0 s"), Some(2.0));
+        assert_eq!(speed(Kind::Time, "0.5 s, at most 9 s", "1.0 s, at most 2 s"), Some(2.0));
     }
 
     #[test]
