@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, watch};
 use wattle_contracts::id::{CellName, InviteKey, MeshId, NodeId};
-use wattle_contracts::record::{MembershipRecord, Record, RecordBody, RecordKey, Right};
+use wattle_contracts::record::{
+    MembershipRecord, Record, RecordBody, RecordKey, Right, SiteCertificate, SiteRecord as _,
+};
 use wattle_contracts::trust::{NodeCertificate, NodeCertificateError, UnixMillis};
 use wattle_contracts::wire;
 use wattle_mesh_core::records::CertificateRank;
@@ -421,11 +423,12 @@ impl Host for MemberRegistry {
     }
 
     fn missing_membership(&self, record: &Record) -> Option<(RecordKey, RecordBody)> {
-        let is_report = match &record.key {
+        let is_of_members = match &record.key {
+            key if SiteCertificate::site_of(key).is_some() => true,
             RecordKey::Other(key) => key.right == Right::Member,
             key => matches!(key, RecordKey::Cell(_)),
         };
-        if is_report && record.version.writer == self.me {
+        if is_of_members && record.version.writer == self.me {
             // No peer has recorded a node that never connected, and it can't write records until it
             // is recorded.
             let own = self.unwritten(self.me)?;

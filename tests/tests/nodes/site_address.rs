@@ -380,3 +380,24 @@ async fn a_gateway_whose_clock_starts_in_1970_serves_a_certificate_that_devices_
     till.restart().await;
     serves().await;
 }
+
+#[tokio::test]
+async fn the_only_node_of_a_mesh_with_operators_certifies_its_own_site() {
+    if !requirement::programs("HTTPS on a single node", &["curl"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("till").label("cell", "north").http().start().await;
+    mesh.admin(&node).await;
+    let port = ports::tcp().port();
+    named_app("north", port).write(&mesh, "app.toml").await;
+
+    for line in ["mesh https", "apply app.toml"] {
+        mesh.run(&node, &format!("{line} --operator-key admin.key")).await.ok();
+    }
+    let root = mesh.write("root.crt", mesh.run(&node, "mesh https root").await.ok());
+    eventually("the name is served", PATIENCE, async || {
+        echoes(std::process::Command::new("curl"), &root, (NAME, "127.0.0.1", port)).await
+    })
+    .await;
+}
