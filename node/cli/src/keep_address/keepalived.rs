@@ -29,6 +29,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The priority of a machine that is ready. The others subtract from it.
 const PRIORITY: u8 = 200;
 
+const NO_BFD: &str = "--no_bfd";
+
 /// The process, and the folder of its files.
 pub(super) struct Keepalived {
     folder: TempDir,
@@ -127,14 +129,13 @@ impl Keepalived {
                 file("keepalived.conf"),
                 configuration(self.folder.path(), &self.interfaces),
             )?;
-            let mut command = Command::new("keepalived");
-            // A service's PATH has the folders of system programs, and that of other users may not.
-            let path = std::env::var("PATH").unwrap_or_default();
-            command.env(
-                "PATH",
-                if path.is_empty() { "/usr/sbin".into() } else { format!("{path}:/usr/sbin") },
-            );
+            let mut command = Command::from(program());
             command.args(["--dont-fork", "--vrrp", "--log-console", "--no-syslog"]);
+            // Otherwise version 2.3 locks a file in /run, which only one process of root can. Not every build has BFD.
+            let help = program().arg("--help").output()?.stderr;
+            if String::from_utf8_lossy(&help).contains(NO_BFD) {
+                command.arg(NO_BFD);
+            }
             command.arg("--use-file").arg(file("keepalived.conf"));
             command
                 .arg("--pid")
@@ -163,6 +164,15 @@ impl Keepalived {
         self.fitness.insert(address, fitness);
         Ok(())
     }
+}
+
+fn program() -> std::process::Command {
+    // A service's PATH has the folders of system programs, and that of other users may not.
+    let path = std::env::var("PATH").unwrap_or_default();
+    let path = if path.is_empty() { "/usr/sbin".into() } else { format!("{path}:/usr/sbin") };
+    let mut command = std::process::Command::new("keepalived");
+    command.env("PATH", path);
+    command
 }
 
 /// The id of the virtual router for `address`. The last number differs from that of any other router in a /24.
