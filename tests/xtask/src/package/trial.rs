@@ -14,12 +14,12 @@ use crate::{command, packages, paths};
 const SUITE: &str = "stable";
 
 /// The packages that the test needs beyond a minimal Debian.
-const INIT: &str = "systemd-sysv,dbus";
+const INIT: &str = "systemd-sysv,dbus,curl,iproute2,keepalived";
 
 /// Timeout of the whole test, which takes seconds.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// An app that counts in a store.
+/// An app that counts in a store, at the URL of its site.
 const APP: &str = r#"
 app = "counter"
 
@@ -33,6 +33,13 @@ contract = "wasi:keyvalue"
 from = "counter"
 contract = "wasi:keyvalue"
 to = "counts"
+
+[[http]]
+component = "counter"
+
+[gateway]
+address = "10.77.0.100"
+https = true
 "#;
 
 /// Returns the reason why the test can't run on this machine, if any.
@@ -56,7 +63,7 @@ pub(super) fn in_bare_debian(package: &Path) -> Result<()> {
     if let Some(missing) = missing() {
         bail!("the package can't be tested here: {missing}");
     }
-    run(&bootstrap("bare-debian", INIT)?, package)
+    run(&bootstrap("trial-debian", INIT)?, package)
 }
 
 /// Creates a minimal Debian with the packages `included` in `target/NAME`, unless it exists. Returns its path.
