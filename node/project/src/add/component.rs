@@ -254,10 +254,10 @@ mod tests {
         let package = read("count/Cargo.toml");
         assert!(package.contains("{ workspace = true }") && !package.contains("[workspace]"));
         assert!(root.join(SDK_FOLDER).is_dir() && !root.join("count").join(SDK_FOLDER).exists());
-        assert_eq!(read(GITIGNORE), "/build\n/target\n");
+        assert_eq!(read(GITIGNORE), "/build\n/target\n*.key\n");
 
         add_component(&root, &new("sums", Template::Http, Language::Python)).unwrap();
-        assert_eq!(read(GITIGNORE), "/build\n/target\n/.venv\n");
+        assert_eq!(read(GITIGNORE), "/build\n/target\n*.key\n/.venv\n");
     }
 
     #[test]

@@ -88,11 +88,22 @@ fn ignored_by_git(folder: &Path, links: &[PathBuf]) -> String {
     let mut ignored = process::output_of(folder, "git", &list).unwrap_or_default();
     // Git follows no link.
     for link in links {
+        if is_ignored(&folder.join(link)) {
+            ignored.push_str(&format!("{}\0", link.display()));
+            continue;
+        }
         let behind = process::output_of(&folder.join(link), "git", &list).unwrap_or_default();
         let paths = behind.split_inclusive('\0');
         ignored.extend(paths.map(|path| format!("{}/{path}", link.display())));
     }
     ignored
+}
+
+/// Whether Git ignores the target of `link`.
+fn is_ignored(link: &Path) -> bool {
+    let Ok(target) = link.canonicalize() else { return false };
+    let check = ["check-ignore", &target.to_string_lossy()];
+    target.parent().is_some_and(|parent| process::output_of(parent, "git", &check).is_some())
 }
 
 #[cfg(test)]
@@ -104,17 +115,22 @@ mod tests {
     fn what_git_ignores_is_also_found_behind_links() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        for name in ["app/own.json", "shared/__init__.py", "shared/login.json"] {
+        for name in ["app/own.json", "shared/__init__.py", "shared/login.json", "vendor/lib/a.py"] {
             fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
             fs::write(root.join(name), "").unwrap();
         }
-        fs::write(root.join(".gitignore"), "*.json").unwrap();
-        std::os::unix::fs::symlink("../shared", root.join("app/common")).unwrap();
+        fs::write(root.join(".gitignore"), "*.json\n/vendor").unwrap();
+        let links =
+            [("common", "../shared"), ("lib", "../vendor/lib"), ("a.py", "../vendor/lib/a.py")];
+        for (link, target) in links {
+            std::os::unix::fs::symlink(target, root.join("app").join(link)).unwrap();
+        }
         process::output_of(root, "git", &["init"]).unwrap();
         process::output_of(root, "git", &["add", "."]).unwrap();
 
-        let ignored = ignored_by_git(&root.join("app"), &["common".into()]);
-        assert_eq!(ignored, "own.json\0common/login.json\0");
+        let ignored =
+            ignored_by_git(&root.join("app"), &links.map(|(link, _)| PathBuf::from(link)));
+        assert_eq!(ignored, "own.json\0common/login.json\0lib\0a.py\0");
     }
 
     #[test]

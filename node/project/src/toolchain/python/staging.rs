@@ -18,7 +18,7 @@ pub(super) fn is_needed(source: &Path) -> bool {
         || WalkDir::new(source).into_iter().flatten().any(|entry| is_of_another_component(&entry))
 }
 
-/// Mirrors `source` in `staged`, and returns the relative paths of the links to folders that it has followed. The code
+/// Mirrors `source` in `staged`, and returns the relative paths of the links that it has followed. The code
 /// of nested components stays importable.
 pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<Vec<PathBuf>> {
     // An interrupted build leaves its links behind.
@@ -44,9 +44,12 @@ pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<Vec<PathBuf>> {
             if kind.is_dir() {
                 entries.skip_current_dir();
             }
-        } else if kind.is_dir() {
+            continue;
+        }
+
+        links.extend(entry.path_is_symlink().then(|| relative.to_owned()));
+        if kind.is_dir() {
             fs::create_dir(to)?;
-            links.extend(entry.path_is_symlink().then(|| relative.to_owned()));
         } else if kind.is_file() && fs::hard_link(from.canonicalize()?, &to).is_err() {
             fs::copy(from, to)?;
         }
@@ -126,7 +129,9 @@ mod tests {
         symlink("../page.html", source.join("wattle_sdk/page.html")).unwrap();
         symlink(".", source.join("wattle_sdk/loop")).unwrap();
 
-        assert_eq!(stage(&source, &staged).unwrap(), [Path::new("wattle_sdk")]);
+        let mut links = stage(&source, &staged).unwrap();
+        links.sort();
+        assert_eq!(links, ["tax.py", "wattle_sdk", "wattle_sdk/page.html"].map(Path::new));
         let entries = WalkDir::new(&staged).sort_by_file_name().into_iter().flatten();
         let files: Vec<_> = entries.filter(|entry| entry.file_type().is_file()).collect();
         let paths: Vec<_> = files.iter().map(DirEntry::path).collect();
