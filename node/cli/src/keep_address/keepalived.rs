@@ -50,7 +50,8 @@ pub(super) enum KeepalivedError {
     #[error("can't start keepalived: {0}")]
     Start(String),
     #[error(
-        "keepalived has ended ({0}): it needs root, or CAP_NET_ADMIN and CAP_NET_RAW; see: journalctl -u wattle-address"
+        "keepalived has ended ({0}): its reason is in the output of wattle node keep-address (journalctl -u \
+         wattle-address). It needs root, or CAP_NET_ADMIN and CAP_NET_RAW"
     )]
     Ended(ExitStatus),
     #[error(

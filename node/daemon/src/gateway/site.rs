@@ -211,8 +211,8 @@ impl SiteGateway {
         match &*self.keeper.lock().unwrap_or_else(PoisonError::into_inner) {
             Some((at, report)) if at.elapsed() < KEEPER_SILENCE => report.problems.clone(),
             _ => vec![
-                "nothing keeps the floating address on this machine: run sudo systemctl start wattle-address, or \
-                 without systemd, sudo wattle node keep-address --data FOLDER with the node's folder"
+                "nothing keeps the floating address on this machine: for the system service, run sudo systemctl start \
+                 wattle-address; for any other node, sudo wattle node keep-address --data FOLDER with its folder"
                     .into(),
             ],
         }
