@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use wattle_node_api::{LeaveReply, NodesReply};
+use wattle_node_local::data_dir::await_release;
 
 use super::NodeArgs;
 use super::output::{print, print_json};
@@ -28,7 +29,6 @@ impl Leave {
         let client = self.node.client()?;
         let reply: LeaveReply = client.post("/v1/leave", &()).await?;
         let gone = async {
-            // Its socket is closed last.
             while !client.get::<NodesReply>("/v1/nodes").await.is_err_and(|error| error.is_nobody())
             {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -37,6 +37,11 @@ impl Leave {
         if tokio::time::timeout(Duration::from_secs(self.timeout), gone).await.is_err() {
             bail!("{} is still finishing calls after {} s", reply.node, self.timeout);
         }
+        // The node closes its stores and its audit log after its socket, and the next command may copy the folder.
+        if let Some(folder) = self.node.data_folder() {
+            tokio::task::spawn_blocking(move || await_release(&folder)).await?;
+        }
+
         if self.node.json {
             return print_json(&reply);
         }

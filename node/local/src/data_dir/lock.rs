@@ -150,6 +150,14 @@ pub fn release(version: &str) -> Option<Release> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
+/// Waits briefly until no node holds the folder `root`. A supervisor may start the next one at once, and the folder of
+/// another user can't be checked, so neither is an error.
+pub fn await_release(root: &Path) {
+    if let Ok(file) = File::open(root.join(LOCK)) {
+        let _ = lock_soon(&file);
+    }
+}
+
 /// Locks `file`, waiting briefly for a process that is about to exit.
 pub fn lock_soon(file: &File) -> rustix::io::Result<()> {
     let begun = Instant::now();
