@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, Up};
+use wattle_tests::{TestMesh, TestNode, Up, ports};
 
 const POLLER: &str = "plant/poller";
 const ECHO: &str = "example:stores/script@0.1.0#run";
@@ -41,9 +41,17 @@ struct Connection {
 
 impl Device {
     async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let device = Self { address, connections: Arc::default(), unwelcome: Arc::default() };
+        // The nodes of other tests still dial the ephemeral ports of dead ones, which would count as a second client.
+        let address = ports::tcp();
+        let listener = ports::bound(|| std::net::TcpListener::bind(address));
+        listener.set_nonblocking(true).unwrap();
+        let listener = TcpListener::from_std(listener).unwrap();
+
+        let device = Self {
+            address: address.to_string(),
+            connections: Arc::default(),
+            unwelcome: Arc::default(),
+        };
         let server = device.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

@@ -24,7 +24,8 @@ struct Echo {
 
 impl Echo {
     fn on_loopback() -> Self {
-        Self::on(TcpListener::bind("127.0.0.1:0").unwrap())
+        let address = ports::tcp();
+        Self::on(ports::bound(|| TcpListener::bind(address)))
     }
 
     fn on(listener: TcpListener) -> Self {
