@@ -114,6 +114,9 @@ pub struct UpgradeOutcome {
     /// A node that has rolled the upgrade back, with its report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<(NodeId, UpgradeReport)>,
+    /// The version of that report. Only a later one withdraws the rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_at: Option<Hlc>,
 }
 
 /// The state of a node in an upgrade.

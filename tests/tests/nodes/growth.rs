@@ -74,5 +74,6 @@ async fn a_node_that_has_not_heard_of_the_home_of_a_store_yet_costs_no_request()
     }
 
     let seen = steady.stop().await;
-    assert!(seen.failed.is_empty() && !seen.numbers.is_empty(), "{seen:#?}");
+    assert!(seen.failed.is_empty(), "{:#?}", seen.failed);
+    assert!(!seen.numbers.is_empty());
 }

@@ -249,9 +249,9 @@ impl Chain {
         let mut reports = Reports::default();
         for index in self.visible_to(me) {
             let node = &self.nodes[index];
-            if let Some((_, report)) = node.reports.iter().rfind(|(at, _)| has_arrived(index, *at))
-            {
-                reports.add_report(node.id, report.clone(), index != OFFICE);
+            if let Some(last) = node.reports.iter().rposition(|(at, _)| has_arrived(index, *at)) {
+                let report = node.reports[last].1.clone();
+                reports.add_report(node.id, version(last), report, index != OFFICE);
             }
         }
         if let Some((_, outcome)) = self.outcomes.iter().rfind(|(at, _)| has_arrived(OFFICE, *at)) {
@@ -334,6 +334,11 @@ impl Node {
         }
         if second < *self.claimed.get_or_insert(second) + 2 { Turn::Claim } else { Turn::Switch }
     }
+}
+
+/// The version of a node's report with this number.
+fn version(number: usize) -> Hlc {
+    Hlc { counter: number.try_into().unwrap(), ..ID }
 }
 
 fn cell(site: usize) -> CellName {
@@ -426,7 +431,8 @@ fn a_late_pilot_does_not_use_up_the_latest_time_of_the_other_sites() {
     upgrade.window.as_mut().unwrap().latest_seconds = Some(60);
     let at = |second: u64| UnixMillis(MIDNIGHT + second * 1000);
     let mut reports = Reports::default();
-    let outcome = UpgradeOutcome { upgrade: ID, piloted_at: Some(at(300)), failure: None };
+    let outcome =
+        UpgradeOutcome { upgrade: ID, piloted_at: Some(at(300)), failure: None, failed_at: None };
     reports.add_outcome(NodeId::from_bytes([0; 32]), outcome);
 
     let opening =
@@ -437,6 +443,24 @@ fn a_late_pilot_does_not_use_up_the_latest_time_of_the_other_sites() {
     // Without a time zone, only the latest time ends the wait.
     assert_eq!(opening(1, None), Opening::Now);
     assert_eq!(opening(2, None), Opening::NoZone);
+}
+
+#[test]
+fn only_a_later_report_of_a_node_withdraws_a_rollback_that_a_hub_has_stated() {
+    let mut chain = Chain::new(1, planned(false, false), &[(1, Trouble::None), (1, Trouble::None)]);
+    chain.max_delay = 0;
+    chain.report(1, UpgradeState::Switching, None);
+    chain.report(1, UpgradeState::RolledBack, None);
+    chain.state_outcome();
+    chain.report(1, UpgradeState::Waiting, None);
+
+    let gate_with_report = |number: usize| {
+        let mut reports = chain.reports_at(2);
+        let node = &chain.nodes[1];
+        reports.add_report(node.id, version(number), node.reports[number].1.clone(), true);
+        reports.gate(ID, &chain.upgrade, &cell(2))
+    };
+    assert_eq!([0, 1, 2].map(gate_with_report), [Gate::Failed, Gate::Failed, Gate::Open]);
 }
 
 #[test]

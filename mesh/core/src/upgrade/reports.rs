@@ -22,6 +22,8 @@ use crate::roster::ClosedSites;
 #[derive(Debug, Clone, Default)]
 pub struct Reports {
     nodes: BTreeMap<NodeId, UpgradeReport>,
+    /// The version of each of them.
+    versions: BTreeMap<NodeId, Hlc>,
     /// The nodes whose reports reach only their own leaf and the hubs.
     in_leaves: BTreeSet<NodeId>,
     /// The nodes that were moved away from the site in their report. Their next report may be held up at the new site.
@@ -91,7 +93,7 @@ impl Reports {
                 let last = reports.last_reported.entry(report.cell.clone()).or_insert(written);
                 *last = written.max(*last);
 
-                reports.add_report(writer, report, leaf_of(record).is_some());
+                reports.add_report(writer, record.version.at, report, leaf_of(record).is_some());
             } else if let Some(mut outcome) = UpgradeOutcome::of(record)
                 && is_member(writer)
                 && !rights.is_confined(writer)
@@ -113,9 +115,10 @@ impl Reports {
         reports
     }
 
-    /// Adds the report of `node`.
-    pub fn add_report(&mut self, node: NodeId, report: UpgradeReport, is_in_leaf: bool) {
+    /// Adds the report of `node`, with the version `at`.
+    pub fn add_report(&mut self, node: NodeId, at: Hlc, report: UpgradeReport, is_in_leaf: bool) {
         self.nodes.insert(node, report);
+        self.versions.insert(node, at);
         self.in_leaves.extend(is_in_leaf.then_some(node));
     }
 
@@ -131,14 +134,14 @@ impl Reports {
 
     /// A node whose rollback stops the upgrade `id` at all sites, with its report.
     pub fn failure(&self, id: Hlc) -> Option<(NodeId, &UpgradeReport)> {
-        let restated = self.outcomes_of(id).filter_map(|(_, outcome)| outcome.failure.as_ref());
-        // A node's own report is never older than a hub's copy of it.
-        let mut restated = restated.filter(|(node, _)| {
-            !self.nodes.contains_key(node) || self.rollbacks(id).any(|(other, _)| other == *node)
+        let mut restated = self.outcomes_of(id).filter_map(|(_, outcome)| {
+            let (node, report) = outcome.failure.as_ref()?;
+            // A cell that has just become a leaf still holds reports of other leaves, and gets no newer ones.
+            let is_withdrawn = self.versions.get(node).copied() > outcome.failed_at
+                && self.rollbacks(id).all(|(other, _)| other != *node);
+            (!is_withdrawn).then_some((*node, report))
         });
-        self.decisive_rollbacks(id)
-            .next()
-            .or_else(|| restated.next().map(|(node, report)| (*node, report)))
+        self.decisive_rollbacks(id).next().or_else(|| restated.next())
     }
 
     /// The sites at which a node has rolled the upgrade `id` back.
@@ -230,7 +233,8 @@ impl Reports {
             return None;
         }
 
-        let blank = UpgradeOutcome { upgrade: id, piloted_at: None, failure: None };
+        let blank =
+            UpgradeOutcome { upgrade: id, piloted_at: None, failure: None, failed_at: None };
         let own = self.outcomes.get(&me).filter(|own| own.upgrade == id).unwrap_or(&blank);
         let mut outcome = own.clone();
 
@@ -258,6 +262,8 @@ impl Reports {
                 (node, UpgradeReport { reason, ..report.clone() })
             });
         }
+        let failed_node = outcome.failure.as_ref().map(|(node, _)| node);
+        outcome.failed_at = failed_node.and_then(|node| self.versions.get(node).copied());
 
         (outcome != *own).then_some(outcome)
     }

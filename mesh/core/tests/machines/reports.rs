@@ -284,6 +284,7 @@ fn a_pilot_or_three_sites_stop_an_upgrade_and_any_other_only_itself() {
         upgrade: AT,
         piloted_at: Some(NOW),
         failure: Some((id(SOUTH), rollback(site(SOUTH)))),
+        failed_at: Some(AT),
     };
     let lies = [
         write(LIAR, (UpgradeOutcome::key(id(LIAR)), outcome.to_body())),
