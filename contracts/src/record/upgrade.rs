@@ -114,7 +114,7 @@ pub struct UpgradeOutcome {
     /// A node that has rolled the upgrade back, with its report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<(NodeId, UpgradeReport)>,
-    /// The version of that report. Only a later one withdraws the rollback.
+    /// The version of that node's latest report of the rollback. Only a later report withdraws it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_at: Option<Hlc>,
 }

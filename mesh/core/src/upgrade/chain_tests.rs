@@ -464,6 +464,20 @@ fn only_a_later_report_of_a_node_withdraws_a_rollback_that_a_hub_has_stated() {
 }
 
 #[test]
+fn a_withdrawn_rollback_that_a_dead_hub_has_stated_does_not_hide_the_next_one() {
+    let mut chain = Chain::new(1, planned(false, false), &[(1, Trouble::None), (1, Trouble::None)]);
+    chain.max_delay = 0;
+    chain.report(1, UpgradeState::RolledBack, None);
+    chain.state_outcome();
+    chain.report(1, UpgradeState::Waiting, None);
+    chain.report(2, UpgradeState::RolledBack, None);
+
+    let (reports, other_hub) = (chain.reports_at(OFFICE), NodeId::from_bytes([255; 32]));
+    let outcome = reports.outcome_to_state(other_hub, ID, &chain.upgrade, &[], chain.wall());
+    assert_eq!(outcome.unwrap().failure.unwrap().0, chain.nodes[2].id);
+}
+
+#[test]
 fn a_till_of_the_pilot_that_is_switched_off_in_line_holds_the_others_up_for_one_trial() {
     let mut chain = Chain::new(1, planned(true, false), &[(2, Trouble::None)]);
     chain.max_delay = 0;

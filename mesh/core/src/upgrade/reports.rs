@@ -134,13 +134,7 @@ impl Reports {
 
     /// A node whose rollback stops the upgrade `id` at all sites, with its report.
     pub fn failure(&self, id: Hlc) -> Option<(NodeId, &UpgradeReport)> {
-        let mut restated = self.outcomes_of(id).filter_map(|(_, outcome)| {
-            let (node, report) = outcome.failure.as_ref()?;
-            // A cell that has just become a leaf still holds reports of other leaves, and gets no newer ones.
-            let is_withdrawn = self.versions.get(node).copied() > outcome.failed_at
-                && self.rollbacks(id).all(|(other, _)| other != *node);
-            (!is_withdrawn).then_some((*node, report))
-        });
+        let mut restated = self.outcomes_of(id).filter_map(|(_, it)| self.stated_failure(it));
         self.decisive_rollbacks(id).next().or_else(|| restated.next())
     }
 
@@ -251,8 +245,9 @@ impl Reports {
         outcome
             .failure
             .take_if(|(node, _)| self.decisive_rollbacks(id).all(|(other, _)| other != *node));
+        let mut others = self.outcomes_of(id).filter(|(node, _)| *node != me);
         let is_stated = outcome.failure.is_some()
-            || self.outcomes_of(id).any(|(node, other)| node != me && other.failure.is_some());
+            || others.any(|(_, other)| self.stated_failure(other).is_some());
         if !is_stated {
             let failure =
                 self.decisive_rollbacks(id).find(|(node, _)| self.in_leaves.contains(node));
@@ -302,6 +297,18 @@ impl Reports {
         reports.values().any(|report| report.state == UpgradeState::Done)
             && !reports.iter().any(is_on_trial)
             && !seen.iter().filter(|one| one.cell == cell).any(is_pending)
+    }
+
+    /// The rollback that `outcome` states, unless its node has withdrawn it.
+    fn stated_failure<'a>(
+        &self,
+        outcome: &'a UpgradeOutcome,
+    ) -> Option<(NodeId, &'a UpgradeReport)> {
+        let (node, report) = outcome.failure.as_ref()?;
+        // A cell that has just become a leaf still holds reports of other leaves, and gets no newer ones.
+        let is_withdrawn = self.versions.get(node).copied() > outcome.failed_at
+            && self.rollbacks(outcome.upgrade).all(|(other, _)| other != *node);
+        (!is_withdrawn).then_some((*node, report))
     }
 
     fn piloted_at(&self, id: Hlc) -> Option<UnixMillis> {
