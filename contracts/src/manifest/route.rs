@@ -121,12 +121,9 @@ fn origin(text: &str) -> Option<String> {
         let name = idna::domain_to_ascii(name).ok().filter(|name| is_made_of(name, "-._"))?;
         format!("{any}{name}")
     };
-    Some(match (scheme.as_str(), port) {
-        // No page has these, so the route would refuse every browser.
-        ("ws" | "wss", _) => return None,
-        ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
-        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
-    })
+    // No page has these schemes, so the route would refuse every browser.
+    let is_websocket = matches!(scheme.as_str(), "ws" | "wss");
+    (!is_websocket).then(|| HttpRoute::format_origin(&scheme, &host, port))
 }
 
 /// Rejects a route that is shadowed by an earlier route to another component.

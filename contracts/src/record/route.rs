@@ -29,6 +29,14 @@ impl HttpRoute {
     /// The entry of `origins` that stands for the scheme, host and port of the request itself.
     pub const OWN_ORIGIN: &str = "self";
 
+    /// An origin as browsers write it, without a default port.
+    pub fn format_origin(scheme: &str, host: &str, port: Option<u16>) -> String {
+        match (scheme, port) {
+            ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
+            (_, Some(port)) => format!("{scheme}://{host}:{port}"),
+        }
+    }
+
     /// A route for any host and gateway. It is a plain prefix if that matches the same paths as `pattern`.
     pub fn from_pattern(component: LocalName, pattern: &str) -> Self {
         let prefix = PathPattern::new(pattern).as_prefix();

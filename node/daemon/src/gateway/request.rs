@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
 use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector};
+use wattle_contracts::record::HttpRoute;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_message::error_response;
 use wattle_node_providers::http::{grpc, http_client};
@@ -180,11 +181,7 @@ async fn route(
 /// The origin of a page at `target`, as browsers write it.
 fn origin_of(target: &http::Uri) -> String {
     let scheme = target.scheme_str().unwrap_or("http");
-    let host = target.host().unwrap_or_default();
-    match (scheme, target.port_u16()) {
-        ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
-        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
-    }
+    HttpRoute::format_origin(scheme, target.host().unwrap_or_default(), target.port_u16())
 }
 
 /// Triggers the `100 Continue` response for `expect: 100-continue`. Hyper sends it when the body is first polled, but
