@@ -18,7 +18,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::outbox::MessageCall;
 use wattle_mesh_core::rights::Rights;
-use wattle_mesh_core::routing::relay::{RelayGuard, RelayRefusal, check_next};
+use wattle_mesh_core::routing::relay::{RelayGuard, RelayRefusal, check_next, passed_back};
 use wattle_mesh_core::routing::replay_window::Taken;
 
 use super::body::BodyStream;
@@ -147,7 +147,7 @@ impl Relays {
         checked.map_err(|refusal| self.refuse(refusal, to))?;
         header.hops = header.hops.saturating_add(1);
         self.metrics.calls_relayed.one();
-        link.call(header, payload, body).await
+        link.call(header, payload, body).await.map_err(|error| passed_back(error, self.node, to))
     }
 
     fn refuse(&self, refusal: RelayRefusal, to: NodeId) -> CallError {

@@ -13,7 +13,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::mux::OpenError;
 use wattle_mesh_core::node::{Host, Route};
 use wattle_mesh_core::outbox::Sending;
-use wattle_mesh_core::routing::relay::from_relay;
+use wattle_mesh_core::routing::relay::{from_relay, passed_back};
 
 use super::frame::{Body, ResponseBody, SimFrame};
 use super::{Cx, Effect, Machine, Payload, Wake};
@@ -253,6 +253,7 @@ impl Machine {
             }
             Whose::Relayed { connection, id, passing } => {
                 self.serving.passed(passing);
+                let result = result.map_err(|error| passed_back(error, self.me, to));
                 self.respond(connection, id, result, cx);
             }
         }

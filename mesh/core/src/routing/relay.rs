@@ -12,6 +12,7 @@ use wattle_contracts::call::{CallError, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 
+use crate::invoke::retry::may_retry;
 use crate::rights::Rights;
 
 /// Maximum number of calls that a node relays at once.
@@ -42,6 +43,13 @@ pub fn from_relay(error: CallError, to: NodeId) -> CallError {
     } else {
         error
     }
+}
+
+/// The error that the node `relay` passes back after it has tried to forward a call to `to`. The wire does not carry that a
+/// call was unprocessed, so such an error becomes a refusal.
+pub fn passed_back(error: CallError, relay: NodeId, to: NodeId) -> CallError {
+    let is_refusal = Reason::NotRelayed(to).matches(&error.message);
+    if may_retry(&error) && !is_refusal { RelayRefusal::NoWay.error(relay, to) } else { error }
 }
 
 impl RelayRefusal {

@@ -80,6 +80,33 @@ async fn a_call_gets_an_error_when_its_relay_goes_down() {
     assert_eq!(error.kind, ErrorKind::Unreachable, "{error}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_a_relay_cannot_pass_to_a_draining_node_is_unprocessed() {
+    let world = World::new();
+    let service = Arc::<Echo>::default();
+    let [one, two, _middle] = chain(&world, service.clone()).await;
+    let to = two.node_id();
+    // This call keeps the node draining.
+    let call = {
+        let one = one.clone();
+        tokio::spawn(async move { one.call(to, header("hang"), Bytes::new(), None).await })
+    };
+    service.hanging.subscribe().wait_for(|count| *count == 1).await.unwrap();
+    let leaving = tokio::spawn(async move { two.leave(PATIENCE).await });
+
+    let refused = async {
+        loop {
+            if let Err(error) = one.call(to, header("echo"), Bytes::new(), None).await {
+                return error;
+            }
+        }
+    };
+    let error = tokio::time::timeout(PATIENCE, refused).await.expect("it takes new calls");
+    assert!(error.is_unprocessed() && error.kind == ErrorKind::Unreachable, "{error}");
+    call.abort();
+    leaving.await.unwrap();
+}
+
 /// A peer sends calls with relay paths that no honest node creates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_loops_or_exceeds_the_hop_limit_is_not_relayed() {
