@@ -84,6 +84,9 @@ pub enum GenericFrameHead<H> {
         from: Side,
     },
     /// This node is shutting down. It finishes the calls in progress and wants no new ones.
+    ///
+    /// With a payload, it is final: no call will run whose number is above that little-endian `u64`. Versions before 0.4
+    /// ignore the payload.
     Drain,
 }
 

@@ -5,7 +5,8 @@
 //! 1. It accepts no more requests, messages or timers, and finishes those in progress ([`local_work_timeout`]).
 //! 2. It asks its peers to make no more calls, and waits until its connections are idle ([`Drain`]).
 //! 3. It refuses calls as unprocessed, so that their callers [retry](crate::invoke::retry) them,
-//!    says goodbye and closes.
+//!    says goodbye and closes. A caller that is too busy to get the refusal learns the same from the
+//!    [seal](crate::mux::Mux::seal).
 //!
 //! The draining of a superfluous connection between two running nodes is decided by
 //! [`MeshNode`](crate::node::MeshNode).

@@ -11,6 +11,7 @@
 //!   lock, and sleeps while [`Mux::has_outgoing`] is false. Frames leave in an order that the
 //!   multiplexer decides: heads before bodies, so that a small call never waits behind a big one;
 //! - **to answer**: [`Mux::reply`] or [`Mux::fail`], then [`Mux::send`] for a streamed body;
+//! - **to leave**: [`Mux::drain`], and once the calls have ended, [`Mux::seal`];
 //! - **when the stream is gone**: [`Mux::close`] gives back every call with the error for its
 //!   owner.
 //!
@@ -38,6 +39,7 @@ pub use outcome::{Closed, Lost, OpenError, ReplyError, Sent, Violation};
 
 use bytes::Bytes;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind};
+use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::{Frame, FrameHead, MAX_FRAME, Side};
 
 use body::{Inflow, Outflow};
@@ -89,6 +91,10 @@ pub struct Mux<O, I> {
     next: u64,
     /// The highest number that the peer has used.
     seen: u64,
+    /// The highest number among this node's calls that the peer may run.
+    last_runnable: u64,
+    /// This node's id, once it accepts no more calls.
+    sealed_by: Option<NodeId>,
     peer_drains: bool,
     closed: bool,
     counters: Counters,
@@ -131,6 +137,8 @@ impl<O, I> Mux<O, I> {
             queue: Queue::default(),
             next: 1,
             seen: 0,
+            last_runnable: u64::MAX,
+            sealed_by: None,
             peer_drains: false,
             closed: false,
             counters: Counters::default(),
@@ -288,6 +296,16 @@ impl<O, I> Mux<O, I> {
         self.queue.push(Frame::bare(FrameHead::Drain));
     }
 
+    /// Refuses all further calls of the peer, and tells it the last one that this node, `me`, has received.
+    ///
+    /// A busy peer may call before it reads either frame, and after this node has gone. Like HTTP/2's `GOAWAY`, the number
+    /// lets it retry that call.
+    pub fn seal(&mut self, me: NodeId) {
+        self.sealed_by = Some(me);
+        let payload = Bytes::copy_from_slice(&self.seen.to_le_bytes());
+        self.queue.push(Frame { head: FrameHead::Drain, payload });
+    }
+
     /// Moves frames that are due to `due`, in the order in which they are to be written, until
     /// they hold about `budget` bytes of payload, but always at least one if there is any.
     pub fn take(&mut self, due: &mut Vec<Frame>, budget: usize) {
@@ -301,10 +319,12 @@ impl<O, I> Mux<O, I> {
         let sent = self.queue.last_call_sent();
         self.queue = Queue::default();
         let lost = |(call, entry): (u64, Outgoing<O>)| {
-            let may_have_run = call <= sent;
+            let may_have_run = call <= sent.min(self.last_runnable);
             let kind = ErrorKind::Unreachable;
             let error = if may_have_run {
                 CallError::new(kind, format!("{reason}; the call had been sent, and may have run"))
+            } else if call <= sent {
+                CallError::unprocessed(kind, format!("{reason}; the call was not begun"))
             } else {
                 CallError::unprocessed(kind, format!("{reason}; the call had not been sent"))
             };

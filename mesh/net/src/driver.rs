@@ -231,6 +231,7 @@ impl Driver {
                     }
                     Some(Command::ClockOffsets(answer)) => _ = answer.send(self.clock_offsets()),
                     Some(Command::Stop(done)) => {
+                        self.seal_links();
                         self.save_contacts(Some(self.config.clock.now()));
                         self.save_descriptions();
                         self.write_farewell().await;

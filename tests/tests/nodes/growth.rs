@@ -1,5 +1,6 @@
 //! No request fails while a mesh grows and its nodes restart one by one.
 
+use wattle_tests::http::HttpConnection;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::steady::Steady;
@@ -47,6 +48,44 @@ async fn nodes_that_join_and_are_restarted_cost_no_request() {
     assert!(seen.failed.is_empty(), "{:#?}", seen.failed);
     // Each was counted once.
     assert_eq!(seen.numbers.last(), Some(&(seen.numbers.len() as u64)), "{:?}", seen.numbers);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_stalls_while_another_node_stops_costs_no_request() {
+    let mesh = TestMesh::new().await;
+    let [gate, mut worker] = Up::start_all([mesh.node("gate").http(), mesh.node("worker")]).await;
+    meet(&[&gate, &worker], PATIENCE).await;
+    let counter = ManifestText::of_example("counter")
+        .on("provider.counts", "worker")
+        .on("component.counter", "worker");
+    gate.apply(&counter.write(&mesh, "counter.toml").await).await.ok();
+
+    let address = gate.http().await;
+    let mut connections = Vec::new();
+    for _ in 0..16 {
+        let mut connection = HttpConnection::open(address).await;
+        assert_eq!(connection.get("any.example", "/peek").await.status, 200);
+        connections.push(connection);
+    }
+
+    // The gateway finds these requests together with the worker's goodbye, and may send them first.
+    gate.process().pause();
+    let ask = |mut connection: HttpConnection| {
+        tokio::spawn(async move { connection.get("any.example", "/").await })
+    };
+    let requests: Vec<_> = connections.into_iter().map(ask).collect();
+    assert!(worker.stop(PATIENCE).await.success());
+    gate.process().resume();
+    worker.restart().await;
+
+    let mut numbers: Vec<u64> = Vec::new();
+    for request in requests {
+        let answer = request.await.unwrap();
+        assert_eq!(answer.status, 200, "{answer:?}");
+        numbers.push(answer.text.trim().parse().unwrap());
+    }
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=16));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

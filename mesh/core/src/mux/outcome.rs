@@ -98,8 +98,8 @@ pub struct Lost<O> {
     pub call: u64,
     /// The driver's handle of the call.
     pub handle: O,
-    /// Whether the call had left this node, so that it may have run. If not, it certainly has
-    /// not, and may be made again elsewhere.
+    /// Whether the call may have run: it had left this node, and no seal excludes it. If not, it
+    /// may be made again elsewhere.
     pub may_have_run: bool,
     /// The error for the caller.
     pub error: CallError,

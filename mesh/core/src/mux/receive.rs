@@ -1,12 +1,15 @@
 //! Handles the frames from the peer.
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{Frame, FrameHead, Side};
 
 use bytes::Bytes;
 
 use super::body::{Arrived, Inflow, Outflow};
 use super::{Event, Incoming, Mux, Violation};
+use crate::routing::relay::RelayRefusal;
 
 /// Limit on a peer's unread responses, as a multiple of [`super::Limits::calls`]. A peer that keeps
 /// calling beyond it is not reading at all.
@@ -53,6 +56,9 @@ impl<O, I> Mux<O, I> {
             FrameHead::StopData { call, from: Side::Caller } => self.reply_unwanted(call),
             FrameHead::Drain => {
                 self.peer_drains = true;
+                if let Some(last) = payload.first_chunk() {
+                    self.last_runnable = u64::from_le_bytes(*last);
+                }
                 Ok(Event::Draining)
             }
         }
@@ -73,6 +79,11 @@ impl<O, I> Mux<O, I> {
         let answers = self.queue.ends();
         if answers > UNREAD_ANSWERS * self.limits.calls {
             return violation(call, "calls from a peer that does not read its responses");
+        }
+        if let Some(me) = self.sealed_by {
+            let error = refusal_after_seal(me, &header);
+            self.queue.push(Frame::bare(FrameHead::Error { call, error }));
+            return Ok(Event::Nothing);
         }
         // Queued responses count, or a peer that calls and never reads would fill this node's
         // memory.
@@ -244,6 +255,17 @@ impl<O, I> Mux<O, I> {
     fn late(&mut self) -> Result<Event<'_, O, I>, Violation> {
         self.counters.late_frames += 1;
         Ok(Event::Nothing)
+    }
+}
+
+/// An error that callers since version 0.2 recognize as that of an unprocessed call.
+fn refusal_after_seal(me: NodeId, header: &CallHeader) -> CallError {
+    match &header.relay {
+        Some(relay) if relay.to != me => RelayRefusal::NoWay.error(me, relay.to),
+        _ => {
+            let reason = Reason::NotRunning { target: &header.route.target, node: me };
+            CallError::new(ErrorKind::Unreachable, reason.to_string())
+        }
     }
 }
 

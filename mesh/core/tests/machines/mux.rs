@@ -9,10 +9,13 @@ use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use wattle_contracts::call::{
-    CallError, CallHeader, CallRoute, Encoding, ErrorKind, Source, TraceContext,
+    CallError, CallHeader, CallRoute, Encoding, ErrorKind, Relay, Source, TraceContext,
 };
+use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::{Frame, FrameHead, Side};
+use wattle_mesh_core::invoke::retry::{classify_failure, may_retry};
 use wattle_mesh_core::mux::*;
+use wattle_mesh_core::routing::relay::from_relay;
 
 fn header() -> Box<CallHeader> {
     Box::new(CallHeader {
@@ -388,6 +391,44 @@ fn a_lost_call_reports_whether_it_may_have_run() {
     let [first, second] = closed.outgoing.as_slice() else { panic!("{closed:?}") };
     assert!(first.may_have_run && first.error.message.contains("may have run"));
     assert!(!second.may_have_run && second.error.message.contains("not been sent"));
+}
+
+#[test]
+fn a_call_that_crosses_the_seal_is_unprocessed_even_if_its_refusal_is_lost() {
+    let (mut here, mut there) = (mux(), mux());
+    here.open(header(), Bytes::new(), false, 1).unwrap();
+    deliver(&mut here, &mut there);
+    there.seal(NodeId::from_bytes([1; 32]));
+    here.open(header(), Bytes::new(), false, 2).unwrap();
+    let _ = taken(&mut here);
+    deliver(&mut there, &mut here);
+
+    let closed = here.close("the link broke");
+    let [first, second] = closed.outgoing.as_slice() else { panic!("{closed:?}") };
+    assert!(first.may_have_run && !first.error.is_unprocessed());
+    assert!(!second.may_have_run && may_retry(&second.error));
+}
+
+#[test]
+fn a_sealed_stream_refuses_calls_and_relaying_as_unprocessed() {
+    let [me, third] = [1, 2].map(|number| NodeId::from_bytes([number; 32]));
+    for relayed_to in [None, Some(me), Some(third)] {
+        let (mut here, mut there) = (mux(), mux());
+        let mut header = header();
+        let target = header.route.target.clone();
+        header.relay =
+            relayed_to.map(|to| Box::new(Relay { to, call: 1, path: Vec::new(), proof: None }));
+        here.open(header, Bytes::new(), false, 0).unwrap();
+        there.seal(me);
+        deliver(&mut here, &mut there);
+        assert_eq!(there.under_way(), (0, 0));
+
+        let refusal = taken(&mut there).pop().unwrap();
+        let FrameHead::Error { error, .. } = refusal.head else { panic!("{refusal:?}") };
+        let to = relayed_to.unwrap_or(me);
+        let (error, _) = classify_failure(from_relay(error, to), &target, to, |_| false);
+        assert!(may_retry(&error), "{error}");
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! One peer's call stream, as the caller sees it.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,6 +33,9 @@ use crate::service::{PeerService, Reply};
 /// while this node produces more. If all were left to the writer task, the two nodes would take
 /// turns.
 pub(super) const FRAMES_PER_WRITE: usize = 16;
+
+/// Maximum time for reading what had arrived before the connection was lost.
+const LAST_READ_TIME: Duration = Duration::from_millis(100);
 
 /// The limits and shared services of a link.
 #[derive(Clone)]
@@ -111,7 +115,9 @@ pub(crate) struct PeerLink {
     /// Total size of the arguments of the peer's in-flight calls, in bytes.
     pub(super) held: AtomicUsize,
     pub(super) config: LinkConfig,
+    /// The first reason why the stream has ended.
     closed: Mutex<Option<String>>,
+    disconnected: Notify,
 }
 
 impl PeerLink {
@@ -133,6 +139,7 @@ impl PeerLink {
             held: AtomicUsize::new(0),
             config,
             closed: Mutex::new(None),
+            disconnected: Notify::new(),
         })
     }
 
@@ -145,13 +152,24 @@ impl PeerLink {
     pub(crate) async fn run(self: Arc<Self>) -> Ended {
         // Close the link even if this task is aborted. A call on a stream without a reader would never end.
         let _closing = Closing(&self);
-        let reading = read::run(&self);
+        let mut reading = std::pin::pin!(read::run(&self));
         let writing = std::future::poll_fn(|cx| {
             self.outbox.poll(cx, &self.stream, |due, budget| self.take(due, budget))
         });
+        let lost = async {
+            tokio::select! {
+                error = writing => error,
+                () = self.disconnected.notified() => io::ErrorKind::NotConnected.into(),
+            }
+        };
         let ended = tokio::select! {
-            ended = reading => ended,
-            error = writing => Ended::Lost(error),
+            ended = &mut reading => ended,
+            error = lost => {
+                // Unread frames may have responses, or tell which calls have not run.
+                self.start_draining();
+                _ = tokio::time::timeout(LAST_READ_TIME, reading).await;
+                Ended::Lost(error)
+            }
         };
         self.close(&ended.to_string());
         // Let the peer's reader see the end of the stream without waiting for the connection to close.
@@ -262,6 +280,12 @@ impl PeerLink {
         self.flush();
     }
 
+    /// Refuses all further calls of the peer, and tells it which ones this node, `me`, has received.
+    pub(crate) fn seal(&self, me: NodeId) {
+        self.mux().seal(me);
+        self.flush();
+    }
+
     /// Makes no new calls to the peer, which is about to close the stream.
     pub(crate) fn start_draining(&self) {
         self.mux().start_draining();
@@ -293,13 +317,23 @@ impl PeerLink {
         self.reason().is_none()
     }
 
-    /// Fails every call with this reason.
-    pub(crate) fn close(&self, reason: &str) {
-        {
-            let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
-            closed.get_or_insert_with(|| reason.to_owned());
-        }
-        let reason = format!("the connection to {} is gone ({reason})", self.peer);
+    /// Has [`PeerLink::run`] end the link, whose connection is gone for this reason.
+    pub(crate) fn disconnect(&self, reason: &str) {
+        self.first_reason(reason);
+        self.start_draining();
+        self.disconnected.notify_one();
+    }
+
+    /// Records why the stream has ended, unless that is known. Returns the recorded reason.
+    fn first_reason(&self, reason: &str) -> String {
+        let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        closed.get_or_insert_with(|| reason.to_owned()).clone()
+    }
+
+    /// Fails every call.
+    fn close(&self, reason: &str) {
+        let reason =
+            format!("the connection to {} is gone ({})", self.peer, self.first_reason(reason));
         let Closed { outgoing, incoming } = self.mux().close(&reason);
         for lost in outgoing {
             lost.handle.fail(lost.error);

@@ -162,7 +162,7 @@ impl Driver {
         self.metrics.connections_closed.one();
         self.lines.close(node, &connection.line);
         if let Some(link) = &connection.link {
-            link.close(cause);
+            link.disconnect(cause);
         }
         let host = HostState { connections: &self.connections, registry: &self.registry, wall };
         self.machine.handle_disconnected(now, id, &mut self.rng, &host);

@@ -28,6 +28,13 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 const FAREWELL_CROSSING_TIME: Duration = Duration::from_millis(50);
 
 impl Driver {
+    /// Refuses all further calls on the open call streams.
+    pub(super) fn seal_links(&self) {
+        for link in self.connections.values().filter_map(|one| one.link.as_ref()) {
+            link.seal(self.node);
+        }
+    }
+
     /// Writes a last summary, so that other cells don't take this node for unreachable. It is
     /// written again if that of a neighbour has replaced it.
     pub(super) async fn write_farewell(&mut self) {
