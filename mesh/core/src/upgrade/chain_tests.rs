@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{
-    Upgrade, UpgradeOutcome, UpgradePlace, UpgradeReport, UpgradeState, Window,
+    Hlc, Upgrade, UpgradeOutcome, UpgradePlace, UpgradeReport, UpgradeState, Window,
 };
 use wattle_contracts::trust::UnixMillis;
 
