@@ -27,6 +27,7 @@ use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
 use crate::old_backups::is_recorded;
 use crate::secrets;
 use crate::site_address::named_app;
+use crate::upgrade::{good_release, shows, upgrade};
 
 /// A released version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -240,6 +241,22 @@ async fn a_store_is_not_replicated_until_the_last_node_of_0_2_is_upgraded() {
     assert_eq!(count().await, 3);
 }
 
+/// Writes manifests with features that 0.3 can't read, and returns the commands that declare them.
+async fn commands_that_need_0_4(mesh: &TestMesh) -> Vec<String> {
+    let login = mesh.write("login.wasm", wat::parse_str(HASHING).unwrap());
+    mesh.publisher().sign(&login, &login).await;
+    mesh.write("passwords.toml", "app = \"login\"\n[component.login]\nwasm = \"login.wasm\"\n");
+    let service = "app = \"plant\"\n[component.poller]\nwasm = \"poller.wasm\"\nservice = true\n";
+    let origins = "app = \"chat\"\n[component.web]\nwasm = \"switchboard.wasm\"\n\
+        [[http]]\ncomponent = \"web\"\nhost = \"chat\"\norigins = [\"self\"]\n";
+    ManifestText::new(service).write(mesh, "service.toml").await;
+    ManifestText::new(origins).write(mesh, "origins.toml").await;
+    named_app("north", ports::tcp().port()).write(mesh, "gateway.toml").await;
+    let applies = ["gateway", "service", "origins", "passwords"];
+    let applies = applies.map(|name| format!("app apply {name}.toml --wait 0"));
+    ["mesh https".to_owned()].into_iter().chain(applies).collect()
+}
+
 #[tokio::test]
 async fn urls_services_origins_and_passwords_wait_for_a_node_of_0_3_that_is_away() {
     let folder = tempfile::tempdir().unwrap();
@@ -251,23 +268,11 @@ async fn urls_services_origins_and_passwords_wait_for_a_node_of_0_3_that_is_away
     meet(&[&old, &new], PATIENCE).await;
     is_recorded(&new, &old).await;
 
-    let login = mesh.write("login.wasm", wat::parse_str(HASHING).unwrap());
-    mesh.publisher().sign(&login, &login).await;
-    mesh.write("passwords.toml", "app = \"login\"\n[component.login]\nwasm = \"login.wasm\"\n");
-    let service = "app = \"plant\"\n[component.poller]\nwasm = \"poller.wasm\"\nservice = true\n";
-    let origins = "app = \"chat\"\n[component.web]\nwasm = \"switchboard.wasm\"\n\
-        [[http]]\ncomponent = \"web\"\nhost = \"chat\"\norigins = [\"self\"]\n";
-    ManifestText::new(service).write(&mesh, "service.toml").await;
-    ManifestText::new(origins).write(&mesh, "origins.toml").await;
-    named_app("north", ports::tcp().port()).write(&mesh, "gateway.toml").await;
-    let applies = ["gateway", "service", "origins", "passwords"];
-    let applies = applies.map(|name| format!("app apply {name}.toml --wait 0"));
-    let commands = || ["mesh https"].into_iter().chain(applies.iter().map(String::as_str));
-
+    let commands = commands_that_need_0_4(&mesh).await;
     let why = mesh.run(&old, "app apply service.toml").await.refused();
     assert!(why.contains("Wattle 0.3.0, which is too old"), "{why}");
     assert!(old.stop(PATIENCE).await.success());
-    for command in commands() {
+    for command in &commands {
         let why = mesh.run(&new, command).await.refused();
         assert!(why.contains("Wattle 0.4 on every node") && why.contains(": old "), "{why}");
     }
@@ -278,8 +283,38 @@ async fn urls_services_origins_and_passwords_wait_for_a_node_of_0_3_that_is_away
     old.program(&paths::wattle());
     old.restart().await;
     store_upgrades::announced(&new, &old).await;
-    for command in commands() {
+    for command in &commands {
         mesh.run(&new, command).await.ok();
+    }
+}
+
+#[tokio::test]
+async fn urls_services_origins_and_passwords_wait_for_the_end_of_a_trial() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "urls_services_origins_and_passwords_wait_for_the_end_of_a_trial";
+    let Some(binary) = V0_3.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").program(&binary).http().start().await;
+    let commands = commands_that_need_0_4(&mesh).await;
+
+    let flags = "--healthy-after 1h --deadline 2h --no-wait";
+    let release = good_release(&mesh, "9.0.0").await;
+    assert_eq!(upgrade(&node, &release, mesh.key(), flags).await.0, Some(0));
+    // Two power cuts end the trial.
+    for _ in 0..2 {
+        shows(&node, &["9.0.0 on-trial"]).await;
+        for command in &commands {
+            let why = mesh.run(&node, command).await.refused();
+            assert!(why.contains("wait for the end of their trial"), "{why}");
+        }
+        node.restart().await;
+    }
+    shows(&node, &["0.3.0 rolled-back"]).await;
+
+    let release = good_release(&mesh, "9.1.0").await;
+    assert_eq!(upgrade(&node, &release, mesh.key(), "--healthy-after 1").await.0, Some(0));
+    for command in &commands {
+        mesh.run(&node, command).await.ok();
     }
 }
 

@@ -25,7 +25,8 @@ pub enum PutError {
     /// Some members run a version that can't read it. The number is the wire version that it needs.
     #[error(
         "this needs Wattle {} on every node of the mesh, and these nodes are not known to have \
-         it: {}; update them, or revoke those that are gone for good (wattle access revoke NODE)",
+         it: {}; upgrade them and wait for the end of their trial, or revoke those that are gone \
+         for good (wattle access revoke NODE)",
         release(.1),
         listed(.0)
     )]

@@ -129,8 +129,8 @@ impl MovePlan<'_> {
         ensure!(
             old.is_empty(),
             "a move needs Wattle 0.4 at both sites and at the central ones, so nothing was changed. \
-             These nodes are not known to have it: {}; upgrade them (wattle mesh upgrade), or revoke \
-             those that are gone for good (wattle access revoke NODE)",
+             These nodes are not known to have it: {}; upgrade them (wattle mesh upgrade) and wait \
+             for the end of their trial, or revoke those that are gone for good (wattle access revoke NODE)",
             first_few(old)
         );
         Ok(())

@@ -18,7 +18,8 @@ pub(crate) enum ReleaseError {
     /// Some members would ignore a setting.
     #[error(
         "{what} Wattle {release} on every node of the mesh, so nothing was changed. These \
-         nodes are not known to have it: {nodes}; update them, or revoke those that are gone for good (wattle access revoke NODE)"
+         nodes are not known to have it: {nodes}; upgrade them and wait for the end of their trial, or revoke those that \
+         are gone for good (wattle access revoke NODE)"
     )]
     OldNodes { what: &'static str, release: &'static str, nodes: String },
     /// The client has read the app without its newer settings, and would drop them.
