@@ -87,8 +87,8 @@ pub(super) enum Command {
     Failing(FailingHandlers),
     /// Publish the conditions of this node.
     Conditions(Conditions),
-    /// Announce this protocol version.
-    Reads(u16),
+    /// Announce the protocol version that the registry has for this node.
+    ReadsChanged,
     /// Accept and make no more connections, and return the links of all open ones.
     Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<PeerLink>>>),
     /// Report when the view reflects the current records.
@@ -213,8 +213,7 @@ impl Driver {
                         self.conditions = conditions;
                         self.publish_about();
                     }
-                    Some(Command::Reads(version)) => {
-                        self.config.reads = version;
+                    Some(Command::ReadsChanged) => {
                         self.is_view_stale = true;
                         self.publish_about();
                     }
@@ -345,7 +344,7 @@ impl Driver {
 
     fn publish_about(&mut self) {
         let mut statement = self.about.borrow().clone();
-        Versions::announce(&mut statement.about.labels, self.config.reads);
+        Versions::announce(&mut statement.about.labels, self.registry.own_reads());
         if self.config.metered {
             metered::announce(&mut statement.about.labels);
         }

@@ -40,6 +40,8 @@ pub(super) struct MemberRegistry {
     known: Notify,
     /// The protocol version that the records require.
     needs: AtomicU16,
+    /// The protocol version that this node announces. On trial, it is that of the release to which it may roll back.
+    own_reads: AtomicU16,
     versions: VersionsFile,
     descriptions: Mutex<Descriptions>,
     cells: Arc<CellDirectory>,
@@ -74,6 +76,7 @@ impl MemberRegistry {
             news: AtomicBool::new(true),
             known: Notify::new(),
             needs: AtomicU16::new(wire::VERSION),
+            own_reads: AtomicU16::new(config.reads),
             versions: VersionsFile::open(config.data.as_deref()),
             descriptions: Mutex::default(),
             cells,
@@ -141,6 +144,14 @@ impl MemberRegistry {
         if before < version {
             tracing::info!(version, "the records of this mesh now require this protocol version");
         }
+    }
+
+    pub(super) fn own_reads(&self) -> u16 {
+        self.own_reads.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_own_reads(&self, version: u16) {
+        self.own_reads.store(version, Ordering::Relaxed);
     }
 
     /// Records the protocol versions that nodes have reported.
@@ -415,7 +426,9 @@ impl Host for MemberRegistry {
             return Vec::new();
         }
         let members = self.members(now).into_iter().filter(|node| *node != self.me);
-        self.versions.behind(version, members)
+        let mut behind = self.versions.behind(version, members);
+        behind.extend((self.own_reads() < version).then_some(self.me));
+        behind
     }
 
     fn cell_of(&self, node: NodeId) -> CellName {

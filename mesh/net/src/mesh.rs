@@ -319,8 +319,9 @@ impl Mesh {
 
     /// Announces that this node reads the protocol `version`.
     pub async fn say_reads(&self, version: u16) {
+        self.inner.registry.set_own_reads(version);
         // This only fails if the node has stopped.
-        let _ = self.inner.commands.send(Command::Reads(version)).await;
+        let _ = self.inner.commands.send(Command::ReadsChanged).await;
     }
 
     /// Publishes this node's description.

@@ -144,8 +144,8 @@ impl HardeningPlan {
         ensure!(
             facts.outdated.is_empty(),
             "nothing was changed: hardening needs Wattle 0.4 on every member. These are not known \
-             to have it: {}; upgrade them (wattle mesh upgrade), or revoke those that are gone for \
-             good (wattle access revoke NODE)",
+             to have it: {}; upgrade them (wattle mesh upgrade) and wait for the end of their trial, \
+             or revoke those that are gone for good (wattle access revoke NODE)",
             shown(&first_few(facts.outdated.clone()))
         );
         ensure!(

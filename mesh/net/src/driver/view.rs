@@ -265,7 +265,7 @@ impl Driver {
         // For a node that has not reported since this node started, use its last saved version.
         for node in nodes {
             node.reads =
-                if node.is_self { self.config.reads } else { self.registry.reads(node.id) };
+                if node.is_self { self.registry.own_reads() } else { self.registry.reads(node.id) };
         }
     }
 
