@@ -3,6 +3,7 @@
 mod blobs;
 mod http_out;
 mod network;
+mod open_transaction;
 mod outage;
 mod reply;
 mod sql;
@@ -32,6 +33,7 @@ use crate::http_body::HttpBody;
 pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
 pub use network::{Network, SimulatedConnection, SocketEvent, SocketPermit};
+pub use open_transaction::{OpenTransaction, TransactionRoute};
 pub use outage::OutageWatch;
 pub use reply::ReplySlot;
 pub use sql::{SqlDatabase, SqlTransaction};

@@ -43,9 +43,9 @@ pub use host::{CommandEvents, is_host_contract};
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,
     HttpTimeouts, ImportRoute, IncomingMessage, KeyValue, KeyValueError, LocalSpan, LogLevel,
-    LookupError, Network, OutageWatch, PeerAccess, PublishError, Remote, ReplySlot,
-    SimulatedConnection, SocketEvent, SocketPermit, SocketRefusal, SqlDatabase, SqlTransaction,
-    TimerFiring, sent,
+    LookupError, Network, OpenTransaction, OutageWatch, PeerAccess, PublishError, Remote,
+    ReplySlot, SimulatedConnection, SocketEvent, SocketPermit, SocketRefusal, SqlDatabase,
+    SqlTransaction, TimerFiring, TransactionRoute, sent,
 };
 pub use http_body::{BodyError, HttpBody};
 pub use interface_names::InterfaceNames;

@@ -144,6 +144,15 @@ impl SqlError {
         Self::new(kind, error.message)
     }
 
+    /// The error for a transaction that is no longer open.
+    pub fn transaction_over() -> Self {
+        Self::new(
+            SqlErrorKind::RolledBack,
+            "the transaction is over and was rolled back: one of its statements failed, it was \
+             open for too long, or the caller's node was unreachable; begin another one",
+        )
+    }
+
     fn too_large(why: String) -> Self {
         Self::new(SqlErrorKind::TooLarge, why)
     }
@@ -187,9 +196,14 @@ impl SqlStatement {
         self
     }
 
+    /// Whether it has the mark of [`Self::recoverable`].
+    pub fn is_recoverable(&self) -> bool {
+        self.text.starts_with(Self::RECOVERABLE)
+    }
+
     /// Removes the mark of [`Self::recoverable`], and returns whether the statement had it.
     pub fn take_recoverable(&mut self) -> bool {
-        let is_marked = self.text.starts_with(Self::RECOVERABLE);
+        let is_marked = self.is_recoverable();
         if is_marked {
             self.text.drain(..Self::RECOVERABLE.len());
         }
@@ -250,6 +264,9 @@ impl SqlRequest {
     /// The database that every provider has.
     pub const DEFAULT: &str = "default";
 
+    /// The [function](Self::function) of a rollback.
+    pub const ROLL_BACK: &str = "roll-back";
+
     /// Checks the limits common to all databases. Both the sender and the serving node check, since
     /// the latter trusts no caller.
     pub fn check(&self) -> Result<(), SqlError> {
@@ -283,7 +300,7 @@ impl SqlRequest {
             }
             SqlOperation::Begin => "begin",
             SqlOperation::Commit(_) => "commit",
-            SqlOperation::RollBack(_) => "roll-back",
+            SqlOperation::RollBack(_) => Self::ROLL_BACK,
         }
     }
 

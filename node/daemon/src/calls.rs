@@ -53,6 +53,7 @@ pub(crate) use self::host_services::NodeHostServices;
 pub(crate) use self::migrations::is_migration;
 pub(crate) use self::provider_calls::Provided;
 pub(crate) use self::repeated_calls::Repeats;
+pub(crate) use self::sql::is_roll_back;
 use crate::apps::Replicas;
 use crate::peers::PeerClient;
 use crate::providers::ProviderHost;

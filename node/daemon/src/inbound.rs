@@ -21,7 +21,9 @@ use wattle_node_stores::replicas::ReplicaHost;
 
 use crate::alerts::Alerts;
 use crate::bundles::Bundles;
-use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
+use crate::calls::{
+    CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration, is_roll_back,
+};
 use crate::peers::not_running;
 use crate::questions::QuestionService;
 use crate::scheduler::StartChecker;
@@ -165,6 +167,15 @@ impl InboundDispatcher {
                 &payload,
             ))
             .await;
+        }
+        if is_roll_back(&header.route) {
+            let router = Arc::clone(&self.router);
+            let target = header.route.target.clone();
+            // The provider may be a component, which would block the mesh thread.
+            let call = Box::pin(async move {
+                router.serve_roll_back(header.origin(from), &header, &payload).await
+            });
+            return self.executor.run_in_pool(&target, call).await;
         }
         let authorized = self.authorizer.admit(from, &mut header).await?;
         if is_websocket_command(&header.route) {

@@ -40,13 +40,13 @@ pub use self::migrator::{MigrationPlan, Migrator, UncommittedMigrations};
 pub use self::queries_only::{QueriesOnly, ReaderTurns};
 pub use self::routed::{DatabaseLink, RoutedDatabase};
 pub use self::script::{ScriptFailure, run_queries, run_script};
-pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases};
+pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases, roll_back};
 pub use self::snapshot::DatabasesSnapshot;
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::{
     MemoryDatabases, SqlEnvironment, drop_outbox, open_file, record_migrations, recorded_migrations,
 };
-pub use self::transactions::{Owner, Transactions, is_over};
+pub use self::transactions::{Owner, Transactions};
 
 /// The contract under which operations are sent between nodes.
 pub static CONTRACT: LazyLock<ContractId> =

@@ -124,3 +124,44 @@ async fn a_transaction_is_rolled_back_when_the_node_of_its_caller_dies() {
     let sales = sql("SELECT group_concat(what) FROM sales").await.ok();
     assert_eq!(sales.lines().nth(1), Some("kept"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_is_rolled_back_when_its_link_is_removed() {
+    let mesh = TestMesh::new().await;
+    let [compute, store] = Up::start_all([mesh.node("compute"), mesh.node("store")]).await;
+    meet(&[&compute, &store], PATIENCE).await;
+    // The link is checked before each of these statements.
+    let slow = "SELECT count(*) FROM (WITH RECURSIVE n(i) AS \
+        (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000000) SELECT i FROM n);";
+    let script =
+        format!("\"begin; INSERT INTO sales VALUES ('lost'); {} commit\"", slow.repeat(800));
+
+    for (app, caller, name) in [("near", &store, "store"), ("far", &compute, "compute")] {
+        let text = TILL.replace("chain", app);
+        let linked =
+            ManifestText::new(&text).on("provider.shop", "store").on("component.till", name);
+        store.run(&linked.write(&mesh, "app.toml").await, &format!("{app}/till"), caller).await;
+        let shop = format!("{app}/shop");
+        let sql = async |statement: &str| store.verb(["sql", &shop, "--csv", statement]).await;
+        sql("CREATE TABLE sales (what text)").await.ok();
+
+        let unlinked = format!("app = \"{app}\"\n[provider.shop]\ncontract = \"wattle:sql\"\n");
+        let unlinked = ManifestText::new(unlinked).on("provider.shop", "store");
+        let unlink = async {
+            eventually("the transaction holds the write lock", PATIENCE, async || {
+                let answer = sql("DELETE FROM sales").await;
+                holds(answer.stderr.contains("locked"), answer)
+            })
+            .await;
+            store.apply(&unlinked.write(&mesh, "app.toml").await).await.ok();
+        };
+        let call = ["call", &format!("{app}/till"), "run", &script];
+        let (called, ()) = tokio::join!(caller.verb(call), unlink);
+        assert!(called.stdout.contains("Refused"), "{}{}", called.stdout, called.stderr);
+
+        // A write gives up long before the transaction would time out.
+        sql("INSERT INTO sales VALUES ('kept')").await.ok();
+        let sales = sql("SELECT group_concat(what) FROM sales").await.ok();
+        assert_eq!(sales.lines().nth(1), Some("kept"));
+    }
+}

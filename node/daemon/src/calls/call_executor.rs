@@ -72,6 +72,15 @@ impl CallExecutor {
         }
     }
 
+    /// Makes a rare call of `target` in the worker pool, without measuring it.
+    pub(crate) async fn run_in_pool<T: Send + 'static>(
+        &self,
+        target: &ComponentId,
+        call: impl Future<Output = Result<T, CallError>> + Send + 'static,
+    ) -> Result<T, CallError> {
+        joined(target, self.work.spawn(call)).await?
+    }
+
     /// Forgets the components that no longer run here.
     pub(crate) fn retain(&self, keep: impl Fn(&ComponentId) -> bool) {
         self.known.write().unwrap_or_else(PoisonError::into_inner).retain(|id, _| keep(id));

@@ -25,8 +25,8 @@ use wattle_node_base::rpc::Protocol;
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
-pub(super) use self::ingress::AuthorizedCall;
 use self::ingress::DecisionCache;
+pub(super) use self::ingress::{AuthorizedCall, component};
 use crate::providers::ProviderHost;
 use crate::telemetry::Logs;
 

@@ -192,25 +192,35 @@ impl CallRouter {
         header: CallHeader,
         (payload, body): (Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
-        if let Some(mode) = self.providers.mode_of(&link.to) {
-            // Boxed, to keep the future of other calls small.
-            return Box::pin(async move {
-                let RemoteNode::Pinned(node) = to else {
-                    let call = RetryableCall::new(header, payload, body);
-                    return self.send_to_replica(mode, &link.options, call).await;
-                };
-                let sent = self.peers.send_to(node, header, payload, body);
-                self.while_leading(&link.to, node, LeaderCall::GRACE, sent).await
-            })
-            .await;
-        }
-        match to {
-            RemoteNode::Pinned(node) => self.peers.send_to(node, header, payload, body).await,
-            RemoteNode::Home(home) => self.send_home(home, header, payload, body).await,
-            RemoteNode::Any => {
+        match (to, self.providers.mode_of(&link.to)) {
+            (RemoteNode::Pinned(node), _) => {
+                self.forward_pinned(&link.to, node, header, (payload, body)).await
+            }
+            (_, Some(mode)) => {
+                let call = RetryableCall::new(header, payload, body);
+                // Boxed, to keep the future of other calls small.
+                Box::pin(self.send_to_replica(mode, &link.options, call)).await
+            }
+            (RemoteNode::Home(home), None) => self.send_home(home, header, payload, body).await,
+            (RemoteNode::Any, None) => {
                 self.send_along(&link.options, RetryableCall::new(header, payload, body)).await
             }
         }
+    }
+
+    /// Forwards a call to the `node` that has its state at `provider`, such as an open transaction.
+    pub(super) async fn forward_pinned(
+        &self,
+        provider: &ComponentId,
+        node: NodeId,
+        header: CallHeader,
+        (payload, body): (Bytes, Option<BodyStream>),
+    ) -> Result<Reply, CallError> {
+        let sent = self.peers.send_to(node, header, payload, body);
+        if self.providers.mode_of(provider).is_none() {
+            return sent.await;
+        }
+        Box::pin(self.while_leading(provider, node, LeaderCall::GRACE, sent)).await
     }
 
     /// Forwards an encoded request and decodes the reply. Either travels as a body if it is too long for one frame.
@@ -238,11 +248,13 @@ impl CallRouter {
         route: &CallRoute,
         requested: &str,
     ) -> Result<(), CallError> {
-        if route.function == requested {
-            return Ok(());
-        }
+        if route.function == requested { Ok(()) } else { Err(self.deny_function(route, requested)) }
+    }
+
+    /// The refusal of [`Self::check_function`].
+    pub(super) fn deny_function(&self, route: &CallRoute, requested: &str) -> CallError {
         let what = format!("the request is for `{requested}`");
-        Err(self.authorizer.deny_unserved(route, &Denial::new(Rule::Function, what)))
+        self.authorizer.deny_unserved(route, &Denial::new(Rule::Function, what))
     }
 
     /// Answers a call from another node for a declared provider.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
+use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest, SqlSessionCounters,
@@ -19,14 +19,16 @@ use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::whole;
 use wattle_node_providers::sql::{
-    CONTRACT, DatabaseLink, QueriesOnly, RoutedDatabase, ServedDatabases,
+    CONTRACT, DatabaseLink, Owner, QueriesOnly, RoutedDatabase, ServedDatabases, roll_back,
 };
 use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::CallContext;
 
 use super::CallRouter;
-use super::grants::AuthorizedCall;
-use super::provider_calls::{Route, body_permit, encode, reply_in_parts, unreadable_request};
+use super::grants::{AuthorizedCall, component};
+use super::provider_calls::{
+    Provided, Route, body_permit, encode, reply_in_parts, unreadable_request, wire_error,
+};
 use crate::peers::call_header;
 use crate::telemetry::{SYSTEM, SpanError, SpanKind, SpanStart, end_span};
 
@@ -111,19 +113,19 @@ impl LinkedDatabase {
         mut request: SqlRequest,
         at: Option<NodeId>,
     ) -> Result<SqlReply, CallError> {
+        if let (&Op::RollBack(id), Some(node)) = (&request.operation, at) {
+            return Box::pin(self.roll_back(router, context, id, node)).await;
+        }
+
         let (desired, function) = (router.state.desired(), request.function());
         let (provider, sql) = (&self.provider, &*CONTRACT);
         // Checked on each operation: an open database may outlive its link.
         let mut links =
             desired.links_between(&self.source, sql, provider, router.state.now()).peekable();
-        let link = match request.operation {
-            // Ending a transaction is always allowed, regardless of the grant's usage.
-            Op::Commit(_) | Op::RollBack(_) => links.peek().map(|(_, link)| *link),
-            Op::Run(_) | Op::Begin | Op::RunIn(..) => None,
-        };
-        let link = match link {
-            Some(link) => link,
-            None => {
+        let link = match links.peek() {
+            // A commit is allowed regardless of the grant's usage.
+            Some((_, link)) if matches!(request.operation, Op::Commit(_)) => *link,
+            _ => {
                 let asked = AccessRequest::Database(&self.database);
                 let leaving = EgressCall { source: &self.source, contract: sql, function, asked };
                 router.authorizer.authorize_egress(
@@ -172,14 +174,84 @@ impl LinkedDatabase {
             Route::Remote(to) => {
                 let request = encode(provider, &request)?;
                 let header = call_header(context, provider, sql, function, Encoding::Message);
-                router.forward_request(to, link, header, request).await?
+                router.forward_request(to, link, header, request).await.map_err(in_doubt)?
             }
         };
         Ok(if is_counted { self.counters.update(reply) } else { reply })
     }
+
+    /// Rolls back the transaction `id` at `node`. That needs no link, or removing one would leave the database locked.
+    async fn roll_back(
+        &self,
+        router: &CallRouter,
+        context: &CallContext,
+        id: u64,
+        node: NodeId,
+    ) -> Result<SqlReply, CallError> {
+        let provider = &self.provider;
+        let database = self.database.clone();
+        if node == router.state.id() {
+            let owner = Owner {
+                node,
+                component: self.source.clone(),
+                provider: provider.clone(),
+                database,
+            };
+            let transactions = router.providers.backends().transactions();
+            return Ok(roll_back(transactions, &owner, id, context.deadline).await);
+        }
+
+        let request = SqlRequest { database, operation: Op::RollBack(id) };
+        let header =
+            call_header(context, provider, &CONTRACT, request.function(), Encoding::Message);
+        let request = (encode(provider, &request)?, None);
+        let reply = router.forward_pinned(provider, node, header, request).await?;
+        wire::decode(&reply.payload).map_err(|error| wire_error(provider, &error))
+    }
+}
+
+/// Whether `route` is that of a rollback.
+pub(crate) fn is_roll_back(route: &CallRoute) -> bool {
+    route.function == SqlRequest::ROLL_BACK
+        && matches!(Provided::by(route), Some(Provided::Databases))
+}
+
+/// The error of a forwarded request. An internal one may be that of its reply, and only `unavailable` tells a component that
+/// the request may have been executed.
+fn in_doubt(error: CallError) -> CallError {
+    match error.kind {
+        ErrorKind::Internal => CallError::new(ErrorKind::Unreachable, error.message),
+        _ => error,
+    }
 }
 
 impl CallRouter {
+    /// Answers a rollback from `node`. No link is checked: it can only end a transaction of that node.
+    pub(crate) async fn serve_roll_back(
+        &self,
+        node: NodeId,
+        header: &CallHeader,
+        payload: &[u8],
+    ) -> Result<Reply, CallError> {
+        let route = &header.route;
+        let provider = &route.target;
+        let request: SqlRequest =
+            wire::decode(payload).map_err(|error| unreadable_request(provider, &error))?;
+        let Op::RollBack(id) = request.operation else {
+            return Err(self.deny_function(route, request.function()));
+        };
+
+        let owner = Owner {
+            node,
+            component: component(&route.source)?.clone(),
+            provider: provider.clone(),
+            database: request.database,
+        };
+        let until = Instant::now() + header.time_left;
+        let reply = roll_back(self.providers.backends().transactions(), &owner, id, until).await;
+        encode(provider, &reply).map(Reply::new)
+    }
+
     /// Executes a request on this node, after the migrations that are due.
     async fn execute_sql(
         &self,
@@ -246,15 +318,12 @@ impl CallRouter {
         let reply = match request.check() {
             Ok(()) => {
                 self.check_function(route, request.function())?;
-                if !matches!(request.operation, Op::Commit(_) | Op::RollBack(_)) {
+                if !matches!(request.operation, Op::Commit(_)) {
                     let asked = AccessRequest::Database(&request.database);
                     let bytes = request.size() as u64;
                     self.authorizer.authorize_request_ingress(authorized, route, &asked, bytes)?;
                 }
-                let Source::Component(component) = &route.source else {
-                    let message = format!("{} may not call a provider", route.source);
-                    return Err(CallError::new(ErrorKind::NotAllowed, message));
-                };
+                let component = component(&route.source)?;
                 let _pass = match request.operation {
                     Op::Run(_) | Op::Begin => {
                         self.providers.enter_served_store(provider, &server).await?

@@ -13,7 +13,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::outbox::{LaterQueue, LaterStep, log_stores};
 use wattle_mesh_net::WallClock;
-use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, Transaction, is_over};
+use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, Transaction};
 
 use super::ProviderHost;
 
@@ -272,7 +272,7 @@ impl LaterDriver {
             }
             LaterStep::Commit => {
                 let _watch = self.providers.watch_commit(&self.store);
-                transaction.take().ok_or_else(is_over)?.end(true).await?;
+                transaction.take().ok_or_else(SqlError::transaction_over)?.end(true).await?;
                 Ok(SqlReply::Done)
             }
         }

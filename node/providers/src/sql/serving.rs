@@ -55,17 +55,10 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
                 }
                 Op::RunIn(id, statement) => transactions.run(id, &owner, statement).await,
                 Op::Commit(id) => transactions.end(id, &owner, true).await.map(|()| SqlReply::Done),
-                Op::RollBack(id) => {
-                    transactions.end(id, &owner, false).await.map(|()| SqlReply::Done)
-                }
+                Op::RollBack(id) => Ok(roll_back(transactions, &owner, id, until).await),
             }
         };
-        let late = || {
-            let why = "the database did not respond before the call's timeout: the request may \
-                 have been executed";
-            Err(SqlError::new(SqlErrorKind::Unavailable, why))
-        };
-        timeout_at(until, done).await.unwrap_or_else(|_| late()).unwrap_or_else(SqlReply::Failed)
+        reply_by(until, done).await
     }
 
     async fn open(
@@ -82,6 +75,30 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
             }
         }
     }
+}
+
+/// Rolls back the transaction `id` of `owner`, whose provider may no longer be declared.
+pub async fn roll_back(
+    transactions: &Transactions,
+    owner: &Owner,
+    id: u64,
+    until: Instant,
+) -> SqlReply {
+    let done = async { transactions.end(id, owner, false).await.map(|()| SqlReply::Done) };
+    reply_by(until, done).await
+}
+
+/// The reply of a request that is cancelled at `until`.
+async fn reply_by(
+    until: Instant,
+    done: impl Future<Output = Result<SqlReply, SqlError>>,
+) -> SqlReply {
+    let late = || {
+        let why = "the database did not respond before the call's timeout: the request may have \
+             been executed";
+        Err(SqlError::new(SqlErrorKind::Unavailable, why))
+    };
+    timeout_at(until, done).await.unwrap_or_else(|_| late()).unwrap_or_else(SqlReply::Failed)
 }
 
 /// The databases of `provider` on its `backend`.

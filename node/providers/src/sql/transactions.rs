@@ -88,16 +88,19 @@ impl Transactions {
             let open = table.get_mut(&id).filter(|open| open.owner == *owner);
             let found = open
                 .and_then(|open| Some((open.transaction.take()?, open.until, open.ended.clone())));
-            found.ok_or_else(is_over)?
+            found.ok_or_else(SqlError::transaction_over)?
         };
         let ran = timeout_at(until, ended.run_until_cancelled(transaction.serve(statement))).await;
-        let reply = ran.ok().flatten().unwrap_or_else(|| Err(is_over())).inspect_err(|_| {
-            self.0.lock().remove(&id);
-        })?;
+        let reply =
+            ran.ok().flatten().unwrap_or_else(|| Err(SqlError::transaction_over())).inspect_err(
+                |_| {
+                    self.0.lock().remove(&id);
+                },
+            )?;
         match self.0.lock().get_mut(&id) {
             Some(open) => open.transaction = Some(transaction),
             // It has just been rolled back.
-            None => return Err(is_over()),
+            None => return Err(SqlError::transaction_over()),
         }
         Ok(reply)
     }
@@ -114,7 +117,7 @@ impl Transactions {
         };
         match open.and_then(|mut open| open.transaction.take()) {
             Some(transaction) => transaction.end(commit).await,
-            None if commit => Err(is_over()),
+            None if commit => Err(SqlError::transaction_over()),
             None => Ok(()),
         }
     }
@@ -134,15 +137,6 @@ async fn end_in_time(table: Weak<Mutex<Table>>, id: u64, until: Instant) {
     let open = table.lock().remove(&id);
     // Not under the lock: it may wait for the database.
     drop(open);
-}
-
-/// The error for a transaction that is no longer open.
-pub fn is_over() -> SqlError {
-    SqlError::new(
-        SqlErrorKind::RolledBack,
-        "the transaction is over and was rolled back: one of its statements failed, it was \
-         open for too long, or the caller's node was unreachable; begin another one",
-    )
 }
 
 #[cfg(test)]

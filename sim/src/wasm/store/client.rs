@@ -1,6 +1,5 @@
 //! The calling end of stores: a component's imports of `wasi:keyvalue`, `wattle:sql` and `wasi:blobstore`.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
@@ -13,7 +12,8 @@ use wattle_contracts::provider::{
 };
 use wattle_contracts::wire;
 use wattle_runtime::{
-    BlobAnswer, BlobData, CallContext, KeyValue, KeyValueError, SqlDatabase, SqlTransaction,
+    BlobAnswer, BlobData, CallContext, KeyValue, KeyValueError, OpenTransaction, SqlDatabase,
+    SqlTransaction, TransactionRoute,
 };
 
 use super::{StoreCall, StoreReply, StoreRequest};
@@ -194,47 +194,19 @@ impl SqlDatabase for DatabaseClient {
             else {
                 return Err(SqlError::of_call(unexpected_reply()));
             };
-            let (database, is_over) = (self.clone(), AtomicBool::new(false));
-            Ok(Arc::new(TransactionClient { database, id, is_over }) as Arc<dyn SqlTransaction>)
+            Ok(Arc::new(OpenTransaction::new(self.clone(), id)) as Arc<dyn SqlTransaction>)
         })
     }
 }
 
-/// A transaction that a component has open. Dropping it sends a rollback.
-struct TransactionClient {
-    database: DatabaseClient,
-    id: u64,
-    is_over: AtomicBool,
-}
-
-impl SqlTransaction for TransactionClient {
-    fn run<'a>(
-        &'a self,
-        _: &'a CallContext,
-        statement: SqlStatement,
-    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
-        Box::pin(self.database.call(SqlOperation::RunIn(self.id, statement)))
+impl TransactionRoute for DatabaseClient {
+    async fn ask(&self, _: &CallContext, operation: SqlOperation) -> Result<SqlReply, SqlError> {
+        self.call(operation).await
     }
 
-    fn end<'a>(&'a self, _: &'a CallContext, commit: bool) -> BoxFuture<'a, Result<(), SqlError>> {
-        Box::pin(async move {
-            let end = if commit { SqlOperation::Commit } else { SqlOperation::RollBack };
-            let ended = self.database.call(end(self.id)).await;
-            self.is_over.store(true, Ordering::Relaxed);
-            ended.map(drop)
-        })
-    }
-}
-
-impl Drop for TransactionClient {
-    fn drop(&mut self) {
-        if self.is_over.load(Ordering::Relaxed) {
-            return;
-        }
-        let DatabaseClient { client, name, .. } = &self.database;
-        let operation = SqlOperation::RollBack(self.id);
-        let request = StoreRequest::Sql(SqlRequest { database: name.clone(), operation });
-        let call = client.import_call(request, Vec::new());
-        client.queue.lock().push(HostCall::Detached(call));
+    fn tell(&self, operation: SqlOperation) {
+        let request = StoreRequest::Sql(SqlRequest { database: self.name.clone(), operation });
+        let call = self.client.import_call(request, Vec::new());
+        self.client.queue.lock().push(HostCall::Detached(call));
     }
 }

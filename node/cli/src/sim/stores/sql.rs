@@ -15,7 +15,7 @@ use wattle_mesh_core::migrations::retry_delay;
 use wattle_mesh_core::time::Time;
 use wattle_node_providers::sql::{
     Databases, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, Migrator, SqlEnvironment,
-    Transaction, is_over,
+    Transaction,
 };
 use wattle_node_stores::followers::LocalCopy;
 use wattle_sim::wasm::{
@@ -93,13 +93,13 @@ impl SimulatedSql {
             }
             Op::RunIn(id, statement) => {
                 // An error drops the transaction.
-                let mut open = take(id).ok_or_else(is_over)?;
+                let mut open = take(id).ok_or_else(SqlError::transaction_over)?;
                 let reply = open.transaction.serve(statement.clone()).await?;
                 self.open.insert(*id, open);
                 Ok(reply)
             }
             Op::Commit(id) => {
-                take(id).ok_or_else(is_over)?.transaction.end(true).await?;
+                take(id).ok_or_else(SqlError::transaction_over)?.transaction.end(true).await?;
                 Ok(SqlReply::Done)
             }
             Op::RollBack(id) => {

@@ -331,7 +331,7 @@ impl CallAuthorizer {
 }
 
 /// Providers are for components only.
-fn component(source: &Source) -> Result<&ComponentId, CallError> {
+pub(in crate::calls) fn component(source: &Source) -> Result<&ComponentId, CallError> {
     match source {
         Source::Component(caller) => Ok(caller),
         other => {

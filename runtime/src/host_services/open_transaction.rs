@@ -1,0 +1,175 @@
+//! A transaction at the calling end, where a request may fail before the serving node has seen it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::BoxFuture;
+use wattle_contracts::provider::{SqlError, SqlOperation, SqlReply, SqlStatement};
+
+use super::{CallContext, SqlTransaction};
+
+/// The route to the node that has a transaction open.
+pub trait TransactionRoute: Send + Sync + 'static {
+    /// Executes `operation` there.
+    fn ask(
+        &self,
+        context: &CallContext,
+        operation: SqlOperation,
+    ) -> impl Future<Output = Result<SqlReply, SqlError>> + Send;
+
+    /// Sends `operation` without waiting for its reply.
+    fn tell(&self, operation: SqlOperation);
+}
+
+/// A transaction that a component has open.
+pub struct OpenTransaction<R: TransactionRoute> {
+    route: R,
+    id: u64,
+    /// Whether an error forbids the commit.
+    has_failed: AtomicBool,
+    /// Whether the serving node has confirmed the end.
+    has_ended: AtomicBool,
+}
+
+impl<R: TransactionRoute> OpenTransaction<R> {
+    /// The transaction `id` at the end of `route`.
+    pub fn new(route: R, id: u64) -> Self {
+        Self { route, id, has_failed: AtomicBool::new(false), has_ended: AtomicBool::new(false) }
+    }
+
+    /// Forbids the commit, and releases the locks.
+    fn fail(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+        self.route.tell(SqlOperation::RollBack(self.id));
+    }
+}
+
+impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
+    fn run<'a>(
+        &'a self,
+        context: &'a CallContext,
+        statement: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+        Box::pin(async move {
+            if self.has_failed.load(Ordering::Relaxed) {
+                return Err(SqlError::transaction_over());
+            }
+            let is_recoverable = statement.is_recoverable();
+            let reply = self.route.ask(context, SqlOperation::RunIn(self.id, statement)).await;
+            // The serving node knows nothing of a statement that was refused or lost on the way, and would commit the others.
+            if reply.is_err() && !is_recoverable {
+                self.fail();
+            }
+            reply
+        })
+    }
+
+    fn end<'a>(
+        &'a self,
+        context: &'a CallContext,
+        commit: bool,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            if commit && self.has_failed.load(Ordering::Relaxed) {
+                return Err(SqlError::transaction_over());
+            }
+            let end = if commit { SqlOperation::Commit } else { SqlOperation::RollBack };
+            let ended = self.route.ask(context, end(self.id)).await;
+            match ended {
+                Ok(_) => self.has_ended.store(true, Ordering::Relaxed),
+                Err(_) => self.fail(),
+            }
+            ended.map(drop)
+        })
+    }
+}
+
+impl<R: TransactionRoute> Drop for OpenTransaction<R> {
+    fn drop(&mut self) {
+        // An earlier rollback may have been lost together with the request that failed.
+        if !self.has_ended.load(Ordering::Relaxed) {
+            self.fail();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use tokio::time::Instant;
+    use wattle_contracts::call::Source;
+    use wattle_contracts::provider::{SqlErrorKind, SqlRequest};
+
+    use super::*;
+
+    /// Loses all requests while it is cut, and records the functions of the others.
+    #[derive(Default)]
+    struct Line {
+        is_cut: AtomicBool,
+        arrived: Mutex<Vec<&'static str>>,
+    }
+
+    impl Line {
+        fn carry(&self, operation: SqlOperation) -> Result<SqlReply, SqlError> {
+            if self.is_cut.load(Ordering::Relaxed) {
+                return Err(SqlError::new(SqlErrorKind::Busy, "overloaded"));
+            }
+            let request = SqlRequest { database: "default".into(), operation };
+            self.arrived.lock().unwrap().push(request.function());
+            Ok(SqlReply::Done)
+        }
+    }
+
+    impl TransactionRoute for Arc<Line> {
+        async fn ask(&self, _: &CallContext, sent: SqlOperation) -> Result<SqlReply, SqlError> {
+            self.carry(sent)
+        }
+
+        fn tell(&self, operation: SqlOperation) {
+            _ = self.carry(operation);
+        }
+    }
+
+    /// Runs `statement` and commits, with the line cut as `is_cut` says for each. Returns the result of the commit, and the
+    /// functions that have arrived.
+    async fn commit_after(
+        statement: SqlStatement,
+        is_cut: [bool; 2],
+    ) -> (Result<(), SqlErrorKind>, Vec<&'static str>) {
+        let line = Arc::<Line>::default();
+        let context = CallContext::new(Source::Operator, Instant::now());
+        let transaction = OpenTransaction::new(Arc::clone(&line), 7);
+
+        line.is_cut.store(is_cut[0], Ordering::Relaxed);
+        assert_eq!(transaction.run(&context, statement).await.is_err(), is_cut[0]);
+        line.is_cut.store(is_cut[1], Ordering::Relaxed);
+        let committed = transaction.end(&context, true).await.map_err(|error| error.kind);
+
+        line.is_cut.store(false, Ordering::Relaxed);
+        drop(transaction);
+        let arrived = line.arrived.lock().unwrap().clone();
+        (committed, arrived)
+    }
+
+    fn insert() -> SqlStatement {
+        SqlStatement::change("INSERT INTO sales VALUES (1)", Vec::new())
+    }
+
+    #[tokio::test]
+    async fn a_statement_that_does_not_arrive_rolls_its_transaction_back() {
+        let seen = commit_after(insert(), [true, false]).await;
+        assert_eq!(seen, (Err(SqlErrorKind::RolledBack), vec!["roll-back"]));
+    }
+
+    #[tokio::test]
+    async fn a_recoverable_statement_that_does_not_arrive_leaves_its_transaction_open() {
+        let seen = commit_after(insert().recoverable(), [true, false]).await;
+        assert_eq!(seen, (Ok(()), vec!["commit"]));
+    }
+
+    #[tokio::test]
+    async fn a_commit_that_does_not_arrive_is_followed_by_a_rollback() {
+        let seen = commit_after(insert(), [false, true]).await;
+        assert_eq!(seen, (Err(SqlErrorKind::Busy), vec!["execute", "roll-back"]));
+    }
+}
