@@ -216,8 +216,8 @@ pub(crate) fn is_roll_back(route: &CallRoute) -> bool {
         && matches!(Provided::by(route), Some(Provided::Databases))
 }
 
-/// The error of a forwarded request. An internal one may be that of its reply, and only `unavailable` tells a component that
-/// the request may have been executed.
+/// The error of a forwarded request. An internal error may occur after the request has run, and only `unavailable` tells a
+/// component that.
 fn in_doubt(error: CallError) -> CallError {
     match error.kind {
         ErrorKind::Internal => CallError::new(ErrorKind::Unreachable, error.message),
