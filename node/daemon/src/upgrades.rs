@@ -30,7 +30,9 @@ use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDirLock;
 
 pub(crate) use self::describe::describe;
-pub(crate) use self::folder::{OwnProgram, ProgramFolder, RELEASE_VARIABLE, launched_release};
+pub(crate) use self::folder::{
+    FIRST_READERS, OwnProgram, ProgramFolder, RELEASE_VARIABLE, launched_release,
+};
 pub(crate) use self::identity::own_version;
 pub use self::identity::{NotARelease, ReleaseIdentity};
 use crate::apps::Replicas;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::process::Command;
+use wattle_contracts::wire;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 use wattle_tests::{TestMesh, TestNode, Up, paths};
@@ -106,6 +107,8 @@ async fn a_trial_survives_one_power_cut_and_is_rolled_back_after_the_second() {
     assert_eq!(upgrade(&node, &good, mesh.key(), flags).await.0, Some(0));
     for _ in 0..2 {
         shows(&node, &["9.0.0 on-trial"]).await;
+        // The release that it may roll back to has all of today's features.
+        assert_eq!(node.api("/v1/nodes").await["nodes"][0]["reads"], wire::NEWEST);
         node.restart().await;
     }
     shows(&node, &["old rolled-back"]).await;

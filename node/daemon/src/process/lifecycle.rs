@@ -25,7 +25,7 @@ use wattle_mesh_net::{
     RecordStore, StoreError, WallClock,
 };
 use wattle_node_base::state::NodeState;
-use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
+use wattle_node_local::data_dir::{self, DataDir, DataDirLock};
 use wattle_node_local::system::disable_core_dumps;
 use wattle_node_storage::audit::{self, Audit, Folder};
 use wattle_node_storage::state::RecordTable;
@@ -46,7 +46,7 @@ use crate::gateway::{Gateway, GatewayOptions};
 use crate::inbound::NodeService;
 use crate::node::{Node, NodeSettings};
 use crate::telemetry::Telemetry;
-use crate::upgrades::{OwnProgram, Upgrader};
+use crate::upgrades::{FIRST_READERS, OwnProgram, Upgrader};
 
 /// The options of `wattle up`.
 #[derive(Debug, Clone)]
@@ -148,8 +148,7 @@ async fn serve(
 ) -> Result<Ended> {
     let data_dir = DataDir::open(&options.data)?;
     let own = OwnProgram::load(data_dir.root(), !options.upgrades)?;
-    let fallback = own.fallback().and_then(|version| data_dir::release(&version));
-    let lock = Arc::new(data_dir.lock_on_trial(fallback)?);
+    let lock = Arc::new(data_dir.lock_on_trial(own.fallback())?);
     let key = Arc::new(data_dir.node_key()?);
     let id = data_dir::node_id(&key);
     let mut options = options;
@@ -451,10 +450,6 @@ fn announce(
         "ready"
     );
 }
-
-/// The wire versions that Wattle 0.1 does not read, each with the first release that does.
-const FIRST_READERS: [(u16, Release); 3] =
-    [(wire::OPEN_RECORDS, (0, 2)), (wire::RELEASE_0_3, (0, 3)), (wire::RELEASE_0_4, (0, 4))];
 
 /// The mesh's records in the node's database.
 struct DiskRecords {

@@ -11,11 +11,15 @@ use wattle_contracts::id::Digest;
 use wattle_contracts::record::Hlc;
 use wattle_contracts::wire;
 use wattle_mesh_core::upgrade::{Attempts, Programs, Release, UpgradingNode};
-use wattle_node_local::data_dir::{PROGRAM, make_private_folder, replace_file};
+use wattle_node_local::data_dir::{self, PROGRAM, make_private_folder, replace_file};
 use wattle_node_local::input::variable;
 use wattle_node_stores::backup::has_digest;
 
 use super::own_version;
+
+/// The wire versions that Wattle 0.1 does not read, each with the first release that does.
+pub(crate) const FIRST_READERS: [(u16, data_dir::Release); 3] =
+    [(wire::OPEN_RECORDS, (0, 2)), (wire::RELEASE_0_3, (0, 3)), (wire::RELEASE_0_4, (0, 4))];
 
 /// The environment variable in which the launcher passes the digest of the release that it has started.
 pub(crate) const RELEASE_VARIABLE: &str = "WATTLE_LAUNCHED_RELEASE";
@@ -138,13 +142,15 @@ impl OwnProgram {
     }
 
     /// The version that a rollback returns to, if this program is on trial.
-    pub(crate) fn fallback(&self) -> Option<String> {
-        self.programs.trial().map(|trial| trial.fallback.to_string())
+    pub(crate) fn fallback(&self) -> Option<data_dir::Release> {
+        data_dir::release(&self.programs.trial()?.fallback.to_string())
     }
 
     /// The protocol version to announce. During a trial, no node may rely on what a rollback would take away.
     pub(crate) fn reads(&self) -> u16 {
-        if self.programs.trial().is_some() { wire::RELEASE_0_3 } else { wire::NEWEST }
+        let Some(fallback) = self.fallback() else { return wire::NEWEST };
+        let newest = FIRST_READERS.iter().rfind(|(_, first)| *first <= fallback);
+        newest.map_or(wire::VERSION, |(version, _)| *version)
     }
 
     /// Changes the state. Nothing changes unless it can be saved.
