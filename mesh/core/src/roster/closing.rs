@@ -277,7 +277,8 @@ pub enum ClosingRefusal {
     /// Members would go on selling, and never report.
     #[error(
         "Wattle 0.4 is needed to hand over their messages, and these are not known to run it: \
-         {0}; upgrade them, or give the messages up with --abandon-stores"
+         {0}; upgrade them and wait for the end of their trial, or give the messages up with \
+         --abandon-stores"
     )]
     OldNodes(String),
     /// A store's data would be gone.

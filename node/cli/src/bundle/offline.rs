@@ -128,8 +128,8 @@ impl Declarations {
     ) -> Result<()> {
         ensure!(
             self.knows_lines(),
-            "this node is older than Wattle 0.4, and would keep the site silent, so nothing was \
-             changed: upgrade it first"
+            "this node has not completed an upgrade to Wattle 0.4, and would keep the site silent, so \
+             nothing was changed: upgrade it first, and wait for the end of its trial"
         );
         site.line = line;
         if !join.is_empty() {

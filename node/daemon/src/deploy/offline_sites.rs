@@ -75,8 +75,8 @@ impl Deployer {
         if let Some(node) = older.as_ref().filter(|_| site.line == SiteLine::Sometimes) {
             return Err(ChangeError::Unknown(format!(
                 "--dial needs Wattle 0.4 at {name} and at {via}, and the node {node} is not known to \
-                 have it, so nothing was changed: upgrade it first (wattle mesh upgrade), or revoke \
-                 it if it is gone for good"
+                 have it, so nothing was changed: upgrade it first (wattle mesh upgrade) and wait \
+                 for the end of its trial, or revoke it if it is gone for good"
             )));
         }
 

@@ -36,8 +36,8 @@ pub(crate) enum ReleaseError {
     /// These nodes would switch without waiting for a pilot or a window.
     #[error(
         "--pilot and --window need Wattle 0.4 on the upgrade's nodes and at the central sites, so nothing was changed. \
-         These nodes are not known to have it: {0}. Upgrade them without these flags (--site selects sites), or revoke \
-         those that are gone for good (wattle access revoke NODE). Only a central site knows the versions of all nodes"
+         These nodes are not known to have it: {0}. Upgrade them without these flags (--site selects sites) and wait \
+         for the end of their trial, or revoke those that are gone for good (wattle access revoke NODE). Only a central site knows the versions of all nodes"
     )]
     IgnoresOrder(String),
 }
