@@ -44,7 +44,7 @@ pub struct Trial {
     pub upgrade: Hlc,
     /// The release on trial.
     pub release: Release,
-    /// The version that a rollback returns to.
+    /// The version that ran before it.
     pub fallback: ReleaseVersion,
     /// The node's work before the switch.
     pub baseline: Baseline,
@@ -185,6 +185,13 @@ impl Programs {
     /// The trial, if one has begun and not ended.
     pub fn trial(&self) -> Option<&Trial> {
         self.trial.as_ref()
+    }
+
+    /// The version that a rollback would start, during a trial. The installed program may have changed since that began.
+    pub fn fallback(&self) -> Option<&ReleaseVersion> {
+        let trial = self.trial.as_ref()?;
+        let current = self.current.as_ref().map(|current| &current.version);
+        Some(current.or(self.installed.as_ref()).unwrap_or(&trial.fallback))
     }
 
     /// The releases whose programs must stay on the disk.

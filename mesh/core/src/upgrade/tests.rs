@@ -287,6 +287,27 @@ fn a_newly_installed_program_wins_unless_it_is_older() {
 }
 
 #[test]
+fn the_fallback_of_a_trial_is_the_program_that_its_rollback_starts() {
+    for proven in [None, Some("0.4.1")] {
+        for installed in ["0.3.0", "0.4.0", "0.4.2"].map(version) {
+            let mut programs = Programs::default();
+            if let Some(proven) = proven {
+                programs.begin(trial(proven));
+                programs.prove();
+            }
+            programs.begin(trial("0.5.0"));
+            programs.launch(&version("0.4.0"), false);
+            assert_eq!(programs.launch(&installed, false), Some(release("0.5.0")));
+            let fallback = programs.fallback().cloned();
+
+            programs.fail("it exited");
+            let started = programs.launch(&installed, false).map_or(installed, |it| it.version);
+            assert_eq!((fallback, programs.fallback()), (Some(started), None));
+        }
+    }
+}
+
+#[test]
 fn a_version_only_rises_unless_it_is_forced() {
     let state = |node: &UpgradingNode, text, is_forced| match Programs::default().standing(
         node,

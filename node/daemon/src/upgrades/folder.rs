@@ -143,7 +143,7 @@ impl OwnProgram {
 
     /// The version that a rollback returns to, if this program is on trial.
     pub(crate) fn fallback(&self) -> Option<data_dir::Release> {
-        data_dir::release(&self.programs.trial()?.fallback.to_string())
+        data_dir::release(&self.programs.fallback()?.to_string())
     }
 
     /// The protocol version to announce. During a trial, no node may rely on what a rollback would take away.
