@@ -122,6 +122,35 @@ async fn a_trial_survives_one_power_cut_and_is_rolled_back_after_the_second() {
 }
 
 #[tokio::test]
+async fn a_node_moves_to_another_site_only_after_its_trial() {
+    let mesh = TestMesh::new().await;
+    let nodes = [mesh.node("office").label("cell", "hq"), mesh.node("till").label("cell", "north")];
+    let [office, till] = Up::start_all(nodes).await;
+    meet(&[&office, &till], PATIENCE).await;
+    let (good, flags) =
+        (good_release(&mesh, "9.0.0").await, "--site north --healthy-after 8 --no-wait");
+    assert_eq!(upgrade(&office, &good, mesh.key(), flags).await.0, Some(0));
+    let own_row = async || {
+        let answer = till.verb(["upgrade", "status", "--json"]).await;
+        let status: Value = serde_json::from_str(&answer.stdout).map_err(|_| answer.stderr)?;
+        let row = status["nodes"].as_array().unwrap().iter().find(|row| row["node"] == till.id());
+        row.cloned().ok_or(answer.stdout)
+    };
+    eventually("the till has switched", RESTARTS_TIME, async || {
+        let row = own_row().await?;
+        holds(row["version"] == "9.0.0", row)
+    })
+    .await;
+
+    let mut command = office.command(["site", "move", till.id(), "hq", "--yes"]);
+    command.arg("--key").arg(mesh.key());
+    let (code, said) = finished(command).await;
+    assert!(code == Some(0) && said.contains("runs at hq"), "{said}");
+    let row = eventually("the till responds", PATIENCE, &own_row).await;
+    assert_eq!(row["version"], "9.0.0", "{row}");
+}
+
+#[tokio::test]
 async fn a_store_that_serves_without_its_tiebreaker_holds_up_no_upgrade() {
     let mesh = TestMesh::new().await;
     let [a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;

@@ -199,7 +199,8 @@ impl SiteMover {
         saved: &mut Option<MemberBinding>,
     ) -> Result<Vec<String>> {
         let is_moving = *target != self.site;
-        if !self.state.reads_0_4(self.state.id()) {
+        // The launcher would take the restart for a failure of the trial.
+        if self.lock.is_on_trial() || !self.state.reads_0_4(self.state.id()) {
             return Ok(Vec::from_iter(is_moving.then(|| "the end of its upgrade".to_owned())));
         }
 

@@ -77,6 +77,11 @@ impl DataDirLock {
         formats::check(&self.root)
     }
 
+    /// Whether the running program may still be rolled back.
+    pub fn is_on_trial(&self) -> bool {
+        self.fallback.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     /// Makes versions before `release` refuse the folder. Call it before writing anything that they can't read.
     pub fn require(&self, release: Release) -> Result<()> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
