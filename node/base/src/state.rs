@@ -259,7 +259,7 @@ impl NodeState {
         view.is_ok_and(|view| view.nodes.get(&node).is_some_and(|node| node.reads > wire::VERSION))
     }
 
-    /// Whether `node`, which may be this one, runs at least Wattle 0.4 and is not on trial.
+    /// Whether `node`, which may be this one, runs at least Wattle 0.4 and can't be rolled back to an earlier release.
     pub fn reads_0_4(&self, node: NodeId) -> bool {
         let reads = self.mesh().and_then(|mesh| Some(mesh.view().node(mesh.present(node))?.reads));
         reads.is_some_and(|reads| reads >= wire::RELEASE_0_4)

@@ -187,7 +187,7 @@ impl Messenger {
         let taken = self.time();
         let intake = {
             let reach = self.reach();
-            // The sender may not know of this node's trial, during which it writes only what 0.3 reads.
+            // The sender may not know of this node's trial, during which it writes only what its fallback reads.
             batch.withheld.take_if(|_| !reach.reads_envelopes(self.me()));
             self.outbox().0.take(taken, site, batch, reach.router())
         };
