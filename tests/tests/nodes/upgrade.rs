@@ -141,6 +141,8 @@ async fn a_node_moves_to_another_site_only_after_its_trial() {
         holds(row["version"] == "9.0.0", row)
     })
     .await;
+    // The command doesn't wait for a node that is out of contact.
+    meet(&[&office, &till], PATIENCE).await;
 
     let mut command = office.command(["site", "move", till.id(), "hq", "--yes"]);
     command.arg("--key").arg(mesh.key());
