@@ -190,7 +190,7 @@ pub(crate) fn moves(reply: &NodesReply) -> Vec<LinkWarning> {
     let names = reply.names();
     let moves = reply.moving.iter().map(|(node, site)| LinkWarning {
         text: format!(
-            "{} is moving to {}, and still hands over its data",
+            "{} is moving to {}, and still hands over its data or is on the trial of an upgrade",
             names.short(*node),
             reply.site_title(site)
         ),

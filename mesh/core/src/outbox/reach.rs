@@ -20,7 +20,7 @@ pub trait Reach {
     fn is_closed(&self, _: &GroupSite) -> bool {
         false
     }
-    /// Whether this node and `node` both run Wattle 0.4, and are not on trial.
+    /// Whether this node and `node` have both completed their upgrade to Wattle 0.4.
     fn reads_envelopes(&self, _node: NodeId) -> bool {
         false
     }

@@ -229,8 +229,9 @@ async fn await_arrival(client: &Client, node: NodeId, name: &str, site: &CellNam
 
         ensure!(
             begun.elapsed() < HANDOVER_TIMEOUT,
-            "{name} is still handing over its data, and moves by itself after that. Its log says \
-             what it waits for (see also: wattle store ls); to wait again, repeat this command"
+            "{name} is still handing over its data or on the trial of an upgrade, and moves by itself \
+             after that. Its log says what it waits for (see also: wattle store ls, wattle mesh upgrade \
+             status); to wait again, repeat this command"
         );
         sleep(POLL_INTERVAL).await;
     }

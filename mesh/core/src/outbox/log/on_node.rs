@@ -468,7 +468,7 @@ impl Outbox {
     }
 }
 
-/// Whether this node and all others run 0.4, and this one is past its upgrade trial.
+/// Whether this node and all others run 0.4, and this one has completed its upgrade to it.
 fn all_read_rows(routes: &dyn Routes) -> bool {
     routes.reads_envelopes(routes.router().me) && routes.all_read_envelopes()
 }
