@@ -21,7 +21,7 @@ use wattle_node_storage::state::{Reserve, StoreWrite};
 use super::counters::Counters;
 use super::foreign_keys::ForeignKeys;
 use super::quota::{Quota, heap};
-use super::replica::View;
+use super::replica::{LogStart, View};
 
 /// Timeout of a statement's wait for other writers.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -257,12 +257,14 @@ impl Guarded {
         let left = room.left();
         // Rounded down to its first eight bits, so that the limits rarely change.
         let left = left & !(u64::MAX.unbounded_shr(left.leading_zeros() + 8));
-        let path = self.connection.path().unwrap_or_default();
-        let size = size_of_database(Path::new(path)).unwrap_or(0);
+        let path = Path::new(self.connection.path().unwrap_or_default());
+        let size = size_of_database(path).unwrap_or(0);
         // A change is temporarily stored twice: in the database and in the log.
         let pages = ((size + left / 2) / PAGE).clamp(1, u64::from(u32::MAX) - 1);
         // The log must start over before it reaches its limit.
-        let log = (left / PAGE / 8).clamp(*CHECKPOINT_PAGES.start(), *CHECKPOINT_PAGES.end());
+        let longest =
+            View::of(path).map_or(*CHECKPOINT_PAGES.end(), |_| LogStart::CHECKPOINT_PAGES);
+        let log = (left / PAGE / 8).clamp(*CHECKPOINT_PAGES.start(), longest);
         if self.limits.get() != (pages, log) {
             self.run(&format!(
                 "PRAGMA max_page_count = {pages}; PRAGMA wal_autocheckpoint = {log}"

@@ -21,7 +21,7 @@ use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_v
 use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{LogChecksums, PAGE_BYTES, PageChecksums};
-use super::replica::View;
+use super::replica::{LogStart, View};
 
 const NAME: &CStr = c"wattle-checksums";
 
@@ -72,6 +72,7 @@ fn register() -> c_int {
             zName: NAME.as_ptr(),
             pAppData: parent.cast(),
             xOpen: Some(open_file),
+            xDelete: Some(delete_file),
             ..*original
         };
         ffi::sqlite3_vfs_register(Box::into_raw(Box::new(vfs)), 0)
@@ -128,6 +129,20 @@ unsafe extern "C" fn open_file(
                 code
             }
         }
+    }
+}
+
+unsafe extern "C" fn delete_file(vfs: *mut sqlite3_vfs, name: *const c_char, sync: c_int) -> c_int {
+    // SAFETY: `name` is a C string, and the arguments are passed on unchanged.
+    unsafe {
+        let path = CStr::from_ptr(name).to_bytes();
+        if path.ends_with(b"-wal")
+            && let Some(view) = View::of(Path::new(OsStr::from_bytes(path)))
+        {
+            view.log.truncate(0);
+        }
+        let parent: *mut sqlite3_vfs = (*vfs).pAppData.cast();
+        (*parent).xDelete.map_or(ffi::SQLITE_IOERR_DELETE, |delete| delete(parent, name, sync))
     }
 }
 
@@ -250,6 +265,11 @@ unsafe extern "C" fn read(
                 }
             }
             Role::Database(_) => read_inner(file, buffer, length, offset),
+            Role::Log(_, Some(view)) if LogStart::has(at) => {
+                buffer.cast::<u8>().write_bytes(0, size);
+                let read = view.log.read(at, slice::from_raw_parts_mut(buffer.cast(), size));
+                code_of(read, ffi::SQLITE_IOERR_READ)
+            }
             Role::Log(log, _) => match read_inner(file, buffer, length, offset) {
                 SQLITE_OK if !log.verify(at, slice::from_raw_parts(buffer.cast(), size)) => {
                     ffi::SQLITE_IOERR_DATA
@@ -274,6 +294,9 @@ unsafe extern "C" fn write(
                 return code_of(view.write(offset as u64, bytes), ffi::SQLITE_IOERR_WRITE);
             }
             Role::Log(_, Some(view)) => match view.admit_log_write(offset as u64) {
+                Ok(()) if LogStart::has(offset as u64) => {
+                    return code_of(view.log.write(offset as u64, bytes), ffi::SQLITE_IOERR_WRITE);
+                }
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                     return TRANSACTION_TOO_LARGE;
@@ -299,8 +322,12 @@ unsafe extern "C" fn write(
 unsafe extern "C" fn truncate(file: *mut sqlite3_file, size: i64) -> c_int {
     // SAFETY: see the module's comment.
     unsafe {
-        if let Role::View(view) = role(file) {
-            return code_of(view.truncate(size as u64), ffi::SQLITE_IOERR_TRUNCATE);
+        match role(file) {
+            Role::View(view) => {
+                return code_of(view.truncate(size as u64), ffi::SQLITE_IOERR_TRUNCATE);
+            }
+            Role::Log(_, Some(view)) => view.log.truncate(size as u64),
+            Role::Database(_) | Role::Log(_, None) => {}
         }
         match (truncate_inner(file, size), role(file)) {
             (SQLITE_OK, Role::Database(pages)) => {
@@ -330,8 +357,17 @@ unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
 unsafe extern "C" fn file_size(file: *mut sqlite3_file, size: *mut i64) -> c_int {
     // SAFETY: see the module's comment.
     unsafe {
-        let Role::View(view) = role(file) else { return file_size_inner(file, size) };
-        code_of(view.size().map(|bytes| size.write(bytes as i64)), ffi::SQLITE_IOERR_FSTAT)
+        if let Role::View(view) = role(file) {
+            let found = view.size().map(|bytes| size.write(bytes as i64));
+            return code_of(found, ffi::SQLITE_IOERR_FSTAT);
+        }
+        match (file_size_inner(file, size), role(file)) {
+            (SQLITE_OK, Role::Log(_, Some(view))) => {
+                size.write(size.read().max(view.log.size() as i64));
+                SQLITE_OK
+            }
+            (code, _) => code,
+        }
     }
 }
 

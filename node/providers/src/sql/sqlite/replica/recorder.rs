@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::effect::{Effect, Encoder, Page};
 use super::file::offset;
 use super::lead::Lead;
+use super::log_start::LogStart;
 use super::stream::Stream;
 use super::view::{View, closed};
 use crate::sql::sqlite::checksums::PAGE_BYTES;
@@ -80,16 +81,21 @@ impl Recorder {
         if committed <= progress.frames {
             return Ok(());
         }
-        let log = File::open(view.side_file("-wal"))?;
+        let has_spilled = !LogStart::has(frame_offset(committed - 1));
+        let file = has_spilled.then(|| File::open(view.side_file("-wal"))).transpose()?;
+        let read_log = |at, buffer: &mut [u8]| match &file {
+            Some(file) if !LogStart::has(at) => file.read_exact_at(buffer, at),
+            _ => view.log.read(at, buffer),
+        };
         let mut pages = Vec::new();
         for frame in progress.frames..committed {
             let (at, mut header) = (frame_offset(frame), [[0; 4]; 2]);
-            log.read_exact_at(header.as_flattened_mut(), at)?;
+            read_log(at, header.as_flattened_mut())?;
             let [page, size_after_commit] = header.map(u32::from_be_bytes);
             pages.push((page.wrapping_sub(1), frame));
             if size_after_commit != 0 {
                 let read = |frame, page: &mut Page| {
-                    log.read_exact_at(page, frame_offset(frame) + FRAME_HEADER_BYTES as u64)
+                    read_log(frame_offset(frame) + FRAME_HEADER_BYTES as u64, page)
                 };
                 self.propose(view, size_after_commit, std::mem::take(&mut pages), read)?;
                 progress.frames = frame + 1;

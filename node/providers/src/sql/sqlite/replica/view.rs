@@ -17,6 +17,7 @@ use wattle_node_local::data_dir::open_private;
 
 use super::effect::Page;
 use super::file::{DatabaseFile, offset};
+use super::log_start::LogStart;
 use super::overlay::Overlay;
 use super::recorder::Recorder;
 use crate::sql::sqlite::checksums::PAGE_BYTES;
@@ -32,6 +33,7 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 pub(in crate::sql::sqlite) struct View {
     pub(super) id: u64,
     pub(super) database: Arc<DatabaseFile>,
+    pub(in crate::sql::sqlite) log: LogStart,
     path: PathBuf,
     /// The inode of the file that was created at `path`.
     inode: u64,
@@ -56,7 +58,8 @@ impl View {
         let was_settled = state.is_settled();
         state.overlays.insert(id, overlay);
         drop(state);
-        let view = Arc::new(Self { id, database, path, inode, was_settled, recorder });
+        let log = LogStart::default();
+        let view = Arc::new(Self { id, database, log, path, inode, was_settled, recorder });
         VIEWS.lock().insert(id, Arc::downgrade(&view));
         Ok(view)
     }
