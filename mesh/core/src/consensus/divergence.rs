@@ -21,8 +21,11 @@ impl Replica {
         if !is_of_leader || message.term < self.raft.raft.term {
             return false;
         }
-        // No other replica can have been elected without this one.
-        let is_alone = self.membership.voters().count() == 1 && self.is_only_voter();
+        // No other replica can have been elected without this one. But the one that it has elected may have left since.
+        let has_elected =
+            message.term == self.raft.raft.term && self.raft.raft.vote != self.meta.id;
+        let is_alone =
+            self.membership.voters().count() == 1 && self.is_only_voter() && !has_elected;
         let positions = message.entries.iter().map(|entry| entry.position);
         is_alone || positions.chain([message.position]).any(|it| self.has_committed_other(it))
     }
