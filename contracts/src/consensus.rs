@@ -196,6 +196,15 @@ pub enum Body {
     Checksum(u64, u64),
     /// From the leader: the receiver's data differs from that of the majority. To it: an effect does not fit the sender's data.
     Diverged,
+    /// Ends a batch of entries for a tiebreaker, which gets no heartbeats until the next. Needs Wattle 0.4.
+    Rest {
+        /// The leader's term.
+        term: u64,
+        /// The last index of the batches that is committed.
+        commit: u64,
+        /// Whether the other members get no heartbeats either.
+        is_idle: bool,
+    },
 }
 
 /// The fields of Raft's messages.

@@ -134,6 +134,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let (effect, cursor) = (vec![7].into(), Vec::new());
     let follower = vec![
         (0, raft(Append, at(1, 1), 6, entries)),
+        (0, Body::Rest { term: 2, commit: 6, is_idle: false }),
         (0, Body::Sleep { term: 2, commit: 6 }),
         (0, Body::Offer { term: 2, base, floor: at(2, 8) }),
         (0, Body::Piece { index: 9, cursor, effect, next: None, newest: 9 }),

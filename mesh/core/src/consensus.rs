@@ -6,6 +6,7 @@
 //! The driver calls any of the input methods, then [`Replica::poll`], and executes the outputs in order.
 
 mod aside;
+mod batching;
 mod convert;
 mod copy;
 mod decisions;
@@ -40,6 +41,7 @@ use wattle_contracts::consensus::{
 use wattle_contracts::id::NodeId;
 
 pub use self::aside::Aside;
+pub use self::batching::BATCH_DELAY;
 pub use self::decisions::{Action, Cause, Decision};
 use self::log::Log;
 pub use self::placement::{KnownNode, Placement, Seat};
@@ -94,6 +96,7 @@ pub struct Replica {
     tenure: tenure::Tenure,
     rewrite: Option<rewrite::Rewrite>,
     timing: timing::Timing,
+    batching: batching::Batching,
     members: members::Members,
     verifier: verify::Verifier,
     watchdog: watchdog::Watchdog,
@@ -111,6 +114,8 @@ struct Disk {
     written: u64,
     /// The last write before which no message may leave and no work may begin.
     barrier: u64,
+    /// The commit index in the last write.
+    commit: u64,
     /// Pairs of a write and the number of Raft's `Ready`.
     readies: VecDeque<(u64, u64)>,
     held: Vec<(u64, NodeId, Message)>,
@@ -131,12 +136,13 @@ impl Replica {
             committed: meta.base.position.index,
             floor: 0,
             heard: BTreeMap::new(),
-            disk: Disk::default(),
+            disk: Disk { commit: meta.commit.max(meta.applied), ..Disk::default() },
             data: work::Data::new(&meta, raft.raft.raft_log.last_index()),
             copy: copy::Copier::default(),
             tenure: tenure::Tenure::default(),
             rewrite: None,
             timing: timing::Timing::new(now, &mut random),
+            batching: batching::Batching::default(),
             members: members::Members::default(),
             verifier: verify::Verifier::default(),
             watchdog: watchdog::Watchdog::default(),
@@ -159,6 +165,7 @@ impl Replica {
         self.note_election();
         self.watch_disk(now);
         if self.is_active() {
+            self.advance_batches(now);
             self.begin_confirmation();
             self.process_ready(now);
             self.advance_tenure(now);
@@ -166,7 +173,12 @@ impl Replica {
             self.advance_members(now);
             self.advance_verification(now);
             self.process_ready(now);
+            // Without it, a replica that restarts alone can't tell whether its last entry counts.
+            if self.timing.is_asleep() && self.disk.commit < self.meta.commit {
+                self.write(&[]);
+            }
         }
+        self.finish_batches(now);
         self.advance_copy(now);
         self.advance_work(now);
         self.watchdog.note_outputs(now, &self.out);
@@ -177,7 +189,7 @@ impl Replica {
     pub fn next_deadline(&self) -> Time {
         let may_verify = !self.raft.raft.has_pending_conf();
         let verifying = if may_verify { self.verifier.deadline() } else { Time::NEVER };
-        let leading = self.members.deadline().min(verifying);
+        let leading = self.members.deadline().min(verifying).min(self.batching.deadline());
         let leading = if self.is_leader() { leading } else { Time::NEVER };
         self.timing.deadline().min(self.data.deadline()).min(self.watchdog.deadline()).min(leading)
     }
@@ -297,6 +309,7 @@ impl Replica {
     /// Writes the metadata, and `entries` that are already in the log.
     fn write(&mut self, entries: &[raft::eraftpb::Entry]) {
         self.disk.issued += 1;
+        self.disk.commit = self.meta.commit;
         self.out.push(Output::Write(Box::new(DiskWrite {
             number: self.disk.issued,
             meta: self.meta.clone(),

@@ -281,6 +281,7 @@ fn a_store_recovers_from_rare_sequences() {
     for (schedule, seed, sequence) in [
         (Faults, 609, "an only voter restarts during its last change of members"),
         (Faults, 4611, "a leader is damaged while its only follower sleeps"),
+        (Faults, 5217, "a message of a leader that has removed itself arrives late"),
         (Administration, 3537, "only a former member knows of a take-over whose node is lost"),
         (Administration, 5590, "a relabelled voter has forgotten that it is the only one"),
     ] {

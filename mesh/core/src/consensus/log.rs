@@ -10,10 +10,10 @@ use super::timing::{HEARTBEAT_TICKS, LEASE_TICKS};
 use super::{InvalidLog, Meta, convert};
 
 /// The size of a message with entries, in bytes, unless it has only one.
-const MESSAGE_BYTES: u64 = 128 << 10;
+pub(super) const MESSAGE_BYTES: u64 = 128 << 10;
 
 /// The maximum number of such messages that a follower has not acknowledged.
-const MAX_IN_FLIGHT: usize = 128;
+pub(super) const MAX_IN_FLIGHT: usize = 128;
 
 /// The memory of an entry besides its data, in bytes.
 const ENTRY_OVERHEAD: usize = 128;

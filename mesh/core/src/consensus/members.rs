@@ -42,7 +42,7 @@ pub(super) struct Members {
     pub(super) probed: BTreeMap<NodeId, Time>,
     invitation: Option<Invitation>,
     ignoring: Vec<NodeId>,
-    /// The time of the last change of members, or at which this replica began to lead.
+    /// The time since which this leader has called all present members.
     changed: Option<Time>,
 }
 
@@ -58,6 +58,15 @@ struct Invitation {
 impl Members {
     pub(super) fn reconsider(&mut self) {
         self.is_due = true;
+    }
+
+    pub(super) fn placement(&self) -> Option<&Placement> {
+        self.placement.as_ref()
+    }
+
+    /// Counts no silence from before `now` against a learner.
+    pub(super) fn restart_silences(&mut self, now: Time) {
+        self.changed = Some(now);
     }
 
     pub(super) fn is_settled(&self) -> bool {
@@ -144,6 +153,10 @@ impl Replica {
         let before = std::mem::replace(&mut self.membership, next);
         self.members.lost.retain(|id| self.membership.get(*id).is_some());
         self.members.reconsider();
+        // Otherwise a restart would forget the commit, and count on the vote of a member that is gone.
+        if self.disk.commit < self.membership.index {
+            self.save();
+        }
         // A new leader may commit its own removal, which its predecessor had proposed. Raft would let it go on.
         if self.is_leader() && self.membership.get(self.meta.id).is_none_or(|me| !me.is_voter) {
             self.step_down(Cause::NoVote);
@@ -255,6 +268,7 @@ impl Replica {
             is_current: matched >= log.base().index && matched + MAX_LAG >= log.last().index,
             is_lost: self.members.lost.contains(&member.id),
             is_stalled: self.has_listened(now)
+                && !self.batching.is_for(member.id)
                 && self.silence(now, member.id).min(now.since(changed)) > STALL_TIME,
         }
     }

@@ -48,6 +48,8 @@ pub struct Placement {
     pub(super) revoked: Vec<NodeId>,
     /// The nodes of members that belong to another site than the store. That is normal only for a tiebreaker.
     pub(super) outside: Vec<NodeId>,
+    /// The nodes of members that run Wattle 0.3, or may roll back to it.
+    pub(super) older: Vec<NodeId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,6 +96,7 @@ impl Placement {
             nodes,
             revoked: members.iter().copied().filter(|node| is_revoked(*node)).collect(),
             outside: Vec::new(),
+            older: Vec::new(),
         }
     }
 
@@ -105,6 +108,17 @@ impl Placement {
         }
         self.outside = members.iter().copied().filter(|node| is_outside(*node)).collect();
         self
+    }
+
+    /// Notes the `members` of which it is not known that each `reads_0_4`.
+    pub fn with_versions(mut self, members: &[NodeId], reads_0_4: impl Fn(NodeId) -> bool) -> Self {
+        self.older = members.iter().copied().filter(|node| !reads_0_4(*node)).collect();
+        self
+    }
+
+    /// Whether a tiebreaker on `node` can follow in [batches](super::batching).
+    pub(super) fn takes_batches(&self, node: NodeId) -> bool {
+        self.is_alive(node) && !self.older.contains(&node)
     }
 
     /// Whether `member` is a replica whose node no longer belongs to the store's site.

@@ -70,6 +70,10 @@ impl Replica {
     }
 
     fn send_raft(&mut self, write: u64, message: &Message) {
+        let is_tiebreaker = self.membership.get(message.to).is_some_and(|one| one.is_tiebreaker);
+        if is_tiebreaker && !self.batching.admits(message) {
+            return;
+        }
         let converted = convert::message_from_raft(message, self.floor);
         if let Some((node, converted)) = self.node_of(message.to).zip(converted) {
             self.send_after(write, (node, message.to), Body::Raft(converted));

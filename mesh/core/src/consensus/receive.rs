@@ -99,6 +99,9 @@ impl Replica {
                 self.handle_piece(now, (index, &cursor), (effect, next), newest);
             }
             Body::Sleep { term, commit } => self.handle_sleep(now, from, term, commit),
+            Body::Rest { term, commit, is_idle } if from == self.raft.raft.leader_id => {
+                self.handle_rest(term, commit, is_idle);
+            }
             Body::Lost if is_member => self.handle_lost(now, from),
             Body::Checksum(index, sum) if is_member => self.handle_checksum(from, index, sum),
             Body::Diverged if is_member && self.is_leader() => self.handle_objection(from),

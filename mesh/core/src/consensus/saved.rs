@@ -118,6 +118,18 @@ impl Standing {
 }
 
 impl Meta {
+    /// Whether it differs from `earlier` only in its progress: it is the same member, with the same vote.
+    pub fn continues(&self, earlier: &Self) -> bool {
+        let advanced = Self {
+            commit: self.commit,
+            applied: self.applied,
+            last_effect: self.last_effect,
+            base: self.base.clone(),
+            ..earlier.clone()
+        };
+        self.standing == Standing::Member && *self == advanced
+    }
+
     /// Takes the vote of a replica that was restored from a backup: it may have forgotten votes and entries.
     pub fn mark_restored(&mut self) {
         let has_data = match self.standing {

@@ -72,7 +72,7 @@ impl Replica {
         if self.tenure.phase == Phase::Following {
             return;
         }
-        self.wake(now);
+        self.note_use(now);
         self.verifier.note_write(now);
         while effect.len() > PART_BYTES {
             let part = effect.split_to(PART_BYTES);
@@ -85,7 +85,7 @@ impl Replica {
     /// Waits for the commit of all proposals so far, and for a majority to confirm the leadership.
     pub fn confirm(&mut self, now: Time, ticket: u64) {
         if self.tenure.phase != Phase::Following {
-            self.wake(now);
+            self.note_use(now);
             let index = self.tenure.proposals.back().map_or(0, |(index, _)| *index);
             self.tenure.confirmations.push_back((self.tenure.last_round + 1, index, ticket));
         }
@@ -101,6 +101,7 @@ impl Replica {
     /// The node is about to stop: the replica hands its leadership over if it can, and seeks no other.
     pub fn stop(&mut self, now: Time) {
         self.tenure.is_stopping = true;
+        self.data.note_stop(now);
         if self.is_leader() {
             self.wake(now);
             self.members.reconsider();
@@ -142,6 +143,7 @@ impl Replica {
 
     /// Appends entries to the leader's log.
     pub(super) fn append(&mut self, entries: Vec<Entry>) -> bool {
+        self.batching.note_appended(&entries);
         let (msg_type, from, entries) = (MessageType::MsgPropose, self.meta.id, entries.into());
         let message = Message { msg_type, from, entries, ..Message::default() };
         self.is_leader() && self.raft.raft.step(message).is_ok()

@@ -40,6 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(super) struct Timing {
     next_tick: Time,
     is_asleep: bool,
+    /// Whether it sleeps as a tiebreaker, while the other members are awake.
+    sleeps_alone: bool,
     /// The time since which members have had heartbeats to respond to.
     leading_since: Option<Time>,
     last_use: Time,
@@ -56,6 +58,7 @@ impl Timing {
         Self {
             next_tick: now,
             is_asleep: false,
+            sleeps_alone: false,
             leading_since: None,
             last_use: now,
             last_led: now,
@@ -84,9 +87,16 @@ impl Timing {
 }
 
 impl Replica {
-    /// Ends the sleep. Call it when a caller looks for the leader.
+    /// Ends the sleep, also that of a tiebreaker. Call it when a caller looks for the leader.
     pub fn wake(&mut self, now: Time) {
+        self.batching.note_wake(now);
+        self.note_use(now);
+    }
+
+    /// Ends the sleep for a request, which a tiebreaker need not hear of.
+    pub(super) fn note_use(&mut self, now: Time) {
         self.timing.last_use = now;
+        self.timing.sleeps_alone = false;
         self.timing.next_tick = self.timing.next_tick.min(now.plus(TICK));
         if std::mem::take(&mut self.timing.is_asleep) {
             (self.timing.leading_since, self.timing.last_led) = (None, now);
@@ -120,6 +130,22 @@ impl Replica {
         self.heard.get(&id).map_or(Duration::MAX, |(_, at)| now.since(*at))
     }
 
+    /// The time for which this leader has sent the member `id` heartbeats without a response.
+    pub(super) fn wait_for(&self, now: Time, id: u64) -> Duration {
+        let leading = self.timing.leading_since.filter(|_| !self.timing.is_asleep);
+        leading.map_or(Duration::ZERO, |since| self.silence(now, id).min(now.since(since)))
+    }
+
+    /// Gives all members their time to respond again, since one of them has had no heartbeats.
+    pub(super) fn listen_anew(&mut self) {
+        self.timing.leading_since = None;
+    }
+
+    /// Whether there has been no request for so long that the store should sleep.
+    pub(super) fn is_idle(&self, now: Time) -> bool {
+        now.since(self.timing.last_use) >= IDLE_TIME
+    }
+
     /// Whether all members have had the time to respond to this leader.
     pub(super) fn has_listened(&self, now: Time) -> bool {
         self.timing.leading_since.is_some_and(|since| now.since(since) >= SILENCE)
@@ -132,12 +158,23 @@ impl Replica {
         match message.kind {
             AppendResponse | HeartbeatResponse
                 if message.term == term && self.matched(from) >= last.index => {}
+            AppendResponse | HeartbeatResponse
+                if self.is_leader() && self.batching.is_for(from) => {}
+            AppendResponse | HeartbeatResponse
+                if self.membership.get(from).is_some() && self.is_leader() =>
+            {
+                self.note_use(now);
+            }
             Append | Heartbeat if message.term >= term => {
                 self.timing.note_leader(now);
                 self.wake(now);
             }
             _ if self.is_leader() && self.membership.get(from).is_none() => {}
             kind => {
+                // The candidate has missed heartbeats, which this replica could not. A lease would only delay the election.
+                if kind == PreVote && self.timing.sleeps_alone {
+                    self.raft.raft.election_elapsed = LEASE_TICKS;
+                }
                 self.timing.is_needed |= kind == PreVote && message.position < last;
                 if self.is_leader() || self.timing.is_asleep || self.timing.is_needed {
                     self.wake(now);
@@ -151,8 +188,23 @@ impl Replica {
             let floor = self.floor;
             let heartbeat = convert::plain(RaftKind::Heartbeat, term, 0, commit);
             self.handle_raft(now, from, RaftMessage { floor, ..heartbeat });
-            (self.timing.is_asleep, self.timing.next_tick) = (true, Time::NEVER);
+            self.fall_asleep(false);
         }
+    }
+
+    /// Handles the end of a batch. If its entries are lost, the leader notices that, and wakes this replica.
+    pub(super) fn handle_rest(&mut self, term: u64, commit: u64, is_idle: bool) {
+        if self.raft.raft.term == term && self.meta.standing == Standing::Member {
+            // An entry of the leader's own term proves that the logs agree up to it.
+            self.raft.raft.raft_log.maybe_commit(commit, term);
+            self.fall_asleep(!is_idle);
+        }
+    }
+
+    fn fall_asleep(&mut self, is_alone: bool) {
+        self.timing.is_asleep = true;
+        self.timing.sleeps_alone = is_alone;
+        self.timing.next_tick = Time::NEVER;
     }
 
     /// Makes at most one tick, so that a node that was paused does not time out before it has read its messages.
@@ -222,11 +274,14 @@ impl Replica {
         self.raft.raft.election_elapsed = 0;
         self.members.reconsider();
         self.offer_copies(now);
-        if now.since(self.timing.last_use) >= IDLE_TIME && self.may_sleep(now) {
+        if self.is_idle(now) && self.may_sleep(now) {
             let Position { term, index: commit } = self.log().last();
             for member in self.others() {
-                self.send((member.node, member.id), Body::Sleep { term, commit });
+                if !self.batching.has_told_sleep(member.id, commit) {
+                    self.send((member.node, member.id), Body::Sleep { term, commit });
+                }
             }
+            self.batching.note_sleep(commit);
             self.timing.is_asleep = true;
             self.forget_responders();
             self.call_laggards(now);
@@ -239,11 +294,15 @@ impl Replica {
         let last = self.log().last().index;
         let is_current = |id| self.matched(id) == last && self.is_responsive(now, id);
         let is_silent = |id| self.has_listened(now) && !self.is_responsive(now, id);
+        let is_ready = |id| match self.batching.is_for(id) {
+            true => self.matched(id) == last,
+            false => is_current(id) || is_silent(id),
+        };
         self.committed == last
             && self.tenure.is_idle()
             && self.members.is_settled()
             && self.verifier.is_idle()
-            && self.membership.members.iter().all(|one| is_current(one.id) || is_silent(one.id))
+            && self.membership.members.iter().all(|one| is_ready(one.id))
     }
 
     /// A member that has slept through the last entries learns of them only from the leader.

@@ -81,6 +81,12 @@ impl Replica {
     /// Reports that a caller waits for the store. It also ends the sleep.
     pub fn doubt(&mut self, now: Time) {
         self.wake(now);
+        self.note_callers(now);
+    }
+
+    /// Reports that a request is in progress, which may hang.
+    pub fn note_callers(&mut self, now: Time) {
+        self.note_use(now);
         if !self.is_leader() || self.membership.voters().count() < 3 || !self.is_saved() {
             return;
         }

@@ -13,9 +13,14 @@ use crate::time::Time;
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_ENTRIES: usize = 4096;
 
-/// Applied effects are flushed after this time, or this many bytes. Until then, they stay in the log.
-const FLUSH_DELAY: Duration = Duration::from_millis(500);
+/// Applied effects are flushed after this time, or this many bytes. Until then, they stay in the log. Most commits change
+/// the same few pages, which then reach the disk once for all of them.
+const FLUSH_DELAY: Duration = Duration::from_secs(15);
 const FLUSH_BYTES: usize = 8 << 20;
+
+/// The delay for data that was not flushed since it was opened or copied, and of a flush that has to wait for a write.
+const SHORT_FLUSH_DELAY: Duration = Duration::from_millis(500);
+const STOPPING_FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// The pause after failed work.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -114,6 +119,9 @@ pub(super) struct Data {
     /// The index up to which the data may have effects from before a restart.
     replayed_until: u64,
     max_log_bytes: usize,
+    /// Whether it was flushed whole since it was opened or cleared.
+    has_flushed: bool,
+    is_stopping: bool,
     unflushed_bytes: usize,
     flush_at: Option<Time>,
     retry_at: Option<Time>,
@@ -183,9 +191,20 @@ impl Data {
         self.flush_at = Some(now);
     }
 
+    /// Flushes soon from now on, so that the node leaves little to replay.
+    pub(super) fn note_stop(&mut self, now: Time) {
+        self.is_stopping = true;
+        self.flush_at = self.flush_at.map(|_| now);
+    }
+
     fn note_unflushed(&mut self, now: Time, bytes: usize) {
         self.unflushed_bytes += bytes;
-        let due = if self.unflushed_bytes < FLUSH_BYTES { now.plus(FLUSH_DELAY) } else { now };
+        let delay = match (self.is_stopping, self.has_flushed) {
+            (true, _) => STOPPING_FLUSH_DELAY,
+            (false, true) => FLUSH_DELAY,
+            (false, false) => SHORT_FLUSH_DELAY,
+        };
+        let due = if self.unflushed_bytes < FLUSH_BYTES { now.plus(delay) } else { now };
         self.flush_at = Some(self.flush_at.map_or(due, |earlier| earlier.min(due)));
     }
 }
@@ -202,6 +221,17 @@ impl Replica {
             entry.index <= self.data.applied && convert::kind(entry) == EntryKind::Effect
         });
         last.map_or(self.meta.last_effect, |entry| entry.index)
+    }
+
+    /// Brings a planned flush forward. It is complete once [`Self::has_flushed`] the result.
+    pub fn hurry_flush(&mut self, now: Time) -> u64 {
+        self.data.flush_at = self.data.flush_at.map(|_| now);
+        self.data.applied
+    }
+
+    /// Whether the log on disk knows that the data has all effects up to `index`, or is no member's.
+    pub fn has_flushed(&self, index: u64) -> bool {
+        self.meta.standing != Standing::Member || self.meta.applied >= index && self.is_saved()
     }
 
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
@@ -352,6 +382,7 @@ impl Replica {
                 let durable = first_left.map_or(self.data.applied, |index| index.saturating_sub(1));
                 let before = (self.meta.applied, self.log().base());
                 self.meta.applied = self.meta.applied.max(durable.min(self.data.applied));
+                self.data.has_flushed = self.meta.applied >= self.meta.whole_from;
                 let lags = |id| self.matched(id) < self.meta.applied && self.is_responsive(now, id);
                 let is_needed = self.is_leader() && self.others().iter().any(|one| lags(one.id));
                 let max_bytes =
@@ -378,10 +409,11 @@ impl Replica {
         }
         if self.disk.written < self.disk.barrier {
             // The end of the write brings the next poll.
-            self.data.flush_at = self.data.flush_at.map(|at| at.max(now.plus(FLUSH_DELAY)));
+            self.data.flush_at = self.data.flush_at.map(|at| at.max(now.plus(SHORT_FLUSH_DELAY)));
         } else if let Some((job, work)) = self.next_work(now) {
             self.data.has_applied = matches!(job, Job::Apply { .. });
             self.data.has_caught_up &= !matches!(job, Job::Open | Job::Clear);
+            self.data.has_flushed &= !matches!(job, Job::Open | Job::Clear);
             self.data.job = Some(job);
             self.out.push(Output::Work(work));
         }

@@ -1,5 +1,7 @@
 //! Sequences of replicas that random schedules rarely reach.
 
+mod batches;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,6 +54,11 @@ impl Node {
 struct Group {
     now: Time,
     nodes: [Node; 3],
+    /// The node that neither runs nor gets messages.
+    paused: Option<usize>,
+    /// The messages for the last node, and the tickets that have succeeded.
+    to_last: Vec<Body>,
+    done: Vec<u64>,
 }
 
 impl Group {
@@ -65,6 +72,10 @@ impl Group {
 
     /// The same, before anything has been polled.
     fn founded() -> Self {
+        Self::founded_with(placement)
+    }
+
+    fn founded_with(placement: impl Fn(&[NodeId]) -> Placement) -> Self {
         let now = Time::ZERO;
         let ids = [1, 2, 3].map(|number| NodeId::from_bytes([number; 32]));
         let mut nodes = ids.map(|id| {
@@ -75,7 +86,7 @@ impl Group {
         });
         nodes[0].value = 1;
         nodes[0].replica.found(now, UnixMillis(0), Epoch(0));
-        Self { now, nodes }
+        Self { now, nodes, paused: None, to_last: Vec::new(), done: Vec::new() }
     }
 
     /// Lets the first node change the value from 1 to 2.
@@ -100,13 +111,19 @@ impl Group {
     }
 
     fn poll(&mut self, number: usize) {
+        if self.paused == Some(number) {
+            return;
+        }
         let from = self.nodes[number].id;
         for output in self.nodes[number].replica.poll(self.now) {
             let node = &mut self.nodes[number];
             match output {
                 Output::Send(to, message) => {
-                    let to = self.nodes.iter_mut().find(|node| node.id == to).unwrap();
-                    to.replica.handle_message(self.now, from, message);
+                    let to = self.nodes.iter().position(|node| node.id == to).unwrap();
+                    self.to_last.extend((to == 2).then(|| message.body.clone()));
+                    if self.paused != Some(to) {
+                        self.nodes[to].replica.handle_message(self.now, from, message);
+                    }
                 }
                 Output::Write(write) => {
                     node.replica.handle_written(write.number);
@@ -117,7 +134,8 @@ impl Group {
                     node.replica.handle_worked(self.now, result);
                 }
                 Output::Drain => node.replica.handle_drained(),
-                Output::Done(_) | Output::Deposed => {}
+                Output::Done(ticket) => self.done.push(ticket),
+                Output::Deposed => {}
             }
         }
     }
@@ -203,6 +221,28 @@ fn a_damaged_founder_gives_up_its_vote_although_its_log_begins_with_it_alone() {
 }
 
 #[test]
+fn the_last_member_needs_no_other_after_a_crash_right_after_their_removal() {
+    let mut group = Group::new();
+    let Group { now, nodes: [first, ..], .. } = &mut group;
+    let alone = ProviderSpec::new(ProviderKind::KeyValue);
+    let instance = StoreInstance { store: "shop/data".parse().unwrap(), site: None };
+    let labels = Labels::new();
+    let known = [KnownNode { id: first.id, labels: &labels, is_alive: true }].into_iter();
+    let placement =
+        Placement::new(&instance, (&alone, Some(first.id)), known, &[first.id], |_| false);
+    first.replica.set_placement(*now, Some(placement));
+    group.run_until(|group| group.nodes[0].replica.membership().members.len() == 1);
+
+    let Node { id, saved, .. } = &group.nodes[0];
+    group.nodes[0].replica = Replica::new(group.now, *id, saved.clone(), 9).unwrap();
+    for _ in 0..100 {
+        group.now = group.now.plus(Duration::from_millis(10));
+        group.poll(0);
+    }
+    assert_eq!(group.nodes[0].replica.status().unwrap().state, ReplicaState::Leader);
+}
+
+#[test]
 fn a_replica_that_is_fenced_while_it_joins_ends_by_itself() {
     let mut group = Group::founded();
     group.run_until(|group| group.nodes[1].replica.meta().standing == Standing::Joining);
@@ -213,7 +253,7 @@ fn a_replica_that_is_fenced_while_it_joins_ends_by_itself() {
 
 #[test]
 fn a_founder_tells_no_one_of_a_lineage_that_it_has_not_saved() {
-    let Group { now, nodes: [mut founder, other, _] } = Group::founded();
+    let Group { now, nodes: [mut founder, other, _], .. } = Group::founded();
     let lineage = Lineage { began: 1, ..Lineage::default() };
     for _ in 0..3 {
         let outranked = Message { lineage, from: 1, to: 0, body: Body::Ping };
@@ -248,4 +288,23 @@ fn a_rewrite_keeps_the_log_short_and_a_member_that_was_away_copies_the_data() {
     group.nodes[2].replica = Replica::new(group.now, *id, saved.clone(), 9).unwrap();
     group.run_for_a_minute();
     group.assert_whole(0, 2);
+}
+
+#[test]
+fn an_idle_replica_has_saved_its_last_commit_and_flushes_early_on_request() {
+    let mut group = Group::new();
+    group.nodes[0].replica.propose(group.now, 1, Bytes::from_static(&[1, 2]));
+    let idle = group.now.plus(Duration::from_secs(2));
+    group.run_until(|group| group.now >= idle);
+    for Node { saved, .. } in &group.nodes {
+        assert_eq!(saved.meta.commit, saved.entries.last().unwrap().position.index);
+        assert!(saved.meta.applied < saved.meta.commit);
+    }
+
+    let index = group.nodes[0].replica.hurry_flush(group.now);
+    assert!(!group.nodes[0].replica.has_flushed(index));
+    group.nodes[1].replica.stop(group.now);
+    (0..4).for_each(|turn| group.poll(turn % 2));
+    assert!(group.nodes[0].replica.has_flushed(index));
+    assert!(group.nodes[..2].iter().all(|node| node.saved.meta.applied == index));
 }

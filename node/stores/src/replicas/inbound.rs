@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
@@ -97,25 +97,40 @@ impl ReplicaHost {
                 self.receive(mesh, caller, admitted(store, site)?, message).await;
                 Ok(Reply::new(Bytes::new()))
             }
-            Request::Messages(envelopes) => {
-                let mesh = self.state.mesh_started()?;
-                let is_expected = envelopes.iter().any(Envelope::expects_response);
-                let response =
-                    is_expected.then(|| self.transport.next_response(mesh.first(caller)));
-                let mut outcome = Ok(());
-                for Envelope { store, site, message } in envelopes {
-                    match admitted(store, site) {
-                        Ok(instance) => self.receive(mesh, caller, instance, message).await,
-                        Err(refusal) => outcome = Err(refusal),
-                    }
-                }
-                drop(permit);
-                outcome?;
-
-                let response = OptionFuture::from(response).await.flatten();
-                wire::encode(&response).map(Reply::new).map_err(invalid)
+            Request::Messages(envelopes) => self.receive_all(caller, envelopes, permit).await,
+            Request::Compressed(compressed) => {
+                let why = "compressed messages between replicas are invalid";
+                let envelopes = transport::decompress(&compressed);
+                let envelopes =
+                    envelopes.ok_or_else(|| CallError::new(ErrorKind::Internal, why))?;
+                self.receive_all(caller, envelopes, permit).await
             }
         }
+    }
+
+    /// Passes on a batch of messages, and replies with the first response.
+    async fn receive_all(
+        self: &Arc<Self>,
+        caller: NodeId,
+        envelopes: Vec<Envelope>,
+        permit: Option<SemaphorePermit<'_>>,
+    ) -> Result<Reply, CallError> {
+        let mesh = self.state.mesh_started()?;
+        let is_expected = envelopes.iter().any(Envelope::expects_response);
+        let response = is_expected.then(|| self.transport.next_response(mesh.first(caller)));
+        let mut outcome = Ok(());
+        for Envelope { store, site, message } in envelopes {
+            match self.check_sender(Request::MESSAGE_SENDERS, caller, StoreInstance { store, site })
+            {
+                Ok(instance) => self.receive(mesh, caller, instance, message).await,
+                Err(refusal) => outcome = Err(refusal),
+            }
+        }
+        drop(permit);
+        outcome?;
+
+        let response = OptionFuture::from(response).await.flatten();
+        wire::encode(&response).map(Reply::new).map_err(invalid)
     }
 
     /// Passes on the response in a reply of `node`, if that is a member of its store.

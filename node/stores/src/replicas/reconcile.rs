@@ -227,7 +227,8 @@ impl ReplicaHost {
         });
         let known = known.iter().copied().chain(unseen);
 
-        let placement = Placement::new(instance, (spec, home), known, members, is_revoked);
+        let placement = Placement::new(instance, (spec, home), known, members, is_revoked)
+            .with_versions(members, |node| self.state.reads_0_4(node));
         Some(placement.within_site(members, |node| {
             let stated = view.node(rights.present(node)).map(|node| &node.about.labels);
             rights.bound_labels(node).is_outside(instance, stated)

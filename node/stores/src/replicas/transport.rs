@@ -3,6 +3,7 @@
 //! which halves the number of packets.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::consensus::{Body, Message, RaftKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreSite;
-use wattle_contracts::wire::WireError;
+use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_node_base::rpc::{self, Protocol};
 use wattle_node_base::state::NodeState;
@@ -32,6 +33,10 @@ const MAX_QUEUED_PIECES: usize = 2;
 
 /// The size at which a batch is full, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
+
+/// The sizes of the batches that are compressed for another site, in bytes. A larger one would hold up other tasks.
+const COMPRESSED_BYTES: RangeInclusive<usize> = 384..=2 * BATCH_BYTES;
+const ZSTD_LEVEL: i32 = 3;
 
 /// The maximum number of batches that a node has not acknowledged.
 const MAX_IN_FLIGHT: usize = 16;
@@ -59,13 +64,18 @@ pub(super) enum Request {
     Mend(ComponentId, Option<StoreSite>, Question),
     /// The reply is the node's `Holdings` of a store, as JSON. Needs Wattle 0.4.
     Holdings(ComponentId, Option<StoreSite>),
+    /// The envelopes of `Messages`, [compressed](compress). Needs Wattle 0.4.
+    Compressed(Vec<u8>),
 }
 
 impl Request {
+    /// The [senders](Self::senders) of the messages of replicas.
+    pub(super) const MESSAGE_SENDERS: StoreSenders = StoreSenders::Holders;
+
     /// The nodes that may send it, besides the members of the store's group.
     pub(super) fn senders(&self) -> StoreSenders {
         match self {
-            Self::Messages(_) | Self::Parcel(_) => StoreSenders::Holders,
+            Self::Messages(_) | Self::Compressed(_) | Self::Parcel(_) => Self::MESSAGE_SENDERS,
             Self::Mend(..) => StoreSenders::Named,
             Self::Status(..) | Self::Holdings(..) => StoreSenders::Members,
         }
@@ -217,7 +227,9 @@ async fn deliver(
                     batch.push(next);
                 }
                 let time = TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_LINE);
-                calls.push(call(&state, node, Request::Messages(batch), time));
+                let compresses = COMPRESSED_BYTES.contains(&bytes) && takes_compressed(&state, node);
+                let request = compresses.then(|| compress(&batch)).flatten();
+                calls.push(call(&state, node, request.unwrap_or(Request::Messages(batch)), time));
                 was_used = true;
             }
             () = &mut idle => {
@@ -228,6 +240,28 @@ async fn deliver(
             }
         }
     }
+}
+
+/// Whether `node` is at another site, and reads compressed batches.
+fn takes_compressed(state: &NodeState, node: NodeId) -> bool {
+    let Some(mesh) = state.mesh() else { return false };
+    let view = mesh.view();
+    let cell_of = |node| view.node(node).map(|node| &node.cell);
+    cell_of(mesh.present(node)) != cell_of(state.id()) && state.reads_0_4(node)
+}
+
+/// The request with `batch` in compressed form, if that is shorter.
+fn compress(batch: &Vec<Envelope>) -> Option<Request> {
+    let plain = wire::encode(batch).ok().filter(|plain| plain.len() <= *COMPRESSED_BYTES.end())?;
+    let compressed = zstd::bulk::compress(&plain, ZSTD_LEVEL).ok()?;
+    (compressed.len() < plain.len()).then_some(Request::Compressed(compressed))
+}
+
+/// The envelopes of [`Request::Compressed`]; `None` if they are malformed or too large.
+pub(super) fn decompress(compressed: &[u8]) -> Option<Vec<Envelope>> {
+    let size = zstd::zstd_safe::get_frame_content_size(compressed).ok()??;
+    let size = usize::try_from(size).ok().filter(|size| size <= COMPRESSED_BYTES.end())?;
+    wire::decode_large(&zstd::bulk::decompress(compressed, size).ok()?).ok()
 }
 
 /// Sends a request to `node`, under its present key.

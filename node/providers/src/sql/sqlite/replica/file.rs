@@ -389,6 +389,6 @@ impl State {
 /// The error of a reader that can't tell damage from an incomplete replay.
 pub(super) fn unsettled() -> io::Error {
     io::Error::other(
-        "the replica has not caught up with its log yet: start its node if it is stopped, and try again",
+        "the replica has not caught up with its log yet: start its node if it is stopped, and try again once its store has a leader",
     )
 }
