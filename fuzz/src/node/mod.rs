@@ -1,4 +1,4 @@
-//! Fuzz targets for parsers of the command line. Their files are compiled in, since their crates need most of a node.
+//! Fuzz targets for parsers of the node and its command line. Their files are compiled in, since their crates need most of a node.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -11,6 +11,7 @@
 pub mod backup_database;
 pub mod data_lines;
 pub mod sqlite_log;
+pub mod tail;
 #[path = "../target.rs"]
 pub mod target;
 
@@ -25,4 +26,5 @@ pub const TARGETS: &[Target] = &[
     },
     Target { name: "data_lines", holds: data_lines::holds, seeds: data_lines::seeds },
     Target { name: "sqlite_log", holds: sqlite_log::holds, seeds: sqlite_log::seeds },
+    Target { name: "tail", holds: tail::holds, seeds: tail::seeds },
 ];

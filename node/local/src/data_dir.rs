@@ -20,10 +20,13 @@ use zeroize::Zeroizing;
 use crate::input;
 
 pub use lines::{pairs, read_lines, text_of_pairs};
-pub use lock::{DataDirLock, Release, await_release, lock_soon, release};
+pub use lock::{DataDirLock, NEEDS_TAIL, Release, await_release, lock_soon, release};
 
 /// This release, as far as on-disk formats depend on it.
 pub const RELEASE: Release = (0, 4);
+
+/// The file beside the node's database with the newest writes to the logs of its replicas.
+pub const DATABASE_TAIL: &str = "state.redb.tail";
 
 /// The data folder of the node that runs as a system service.
 pub const SERVICE_DATA: &str = "/var/lib/wattle";

@@ -9,6 +9,7 @@ mod gate;
 mod kept_copies;
 mod keyvalue;
 mod messages;
+mod notes;
 mod provider_files;
 mod records;
 mod replica_logs;
@@ -33,7 +34,7 @@ pub use provider_files::{
     CHECKSUM_ATTRIBUTE, FilePiece, FileProbe, PLAIN_FILES, ProviderFiles, RemovalObserver,
 };
 pub use records::RecordTable;
-pub use replica_logs::{LogNotes, ReplicaLogs, ReplicaName};
+pub use replica_logs::{LogNotes, LogWrite, ReplicaLogs, ReplicaName};
 pub use reserve::{Reserve, Room};
 pub use snapshot::{BlobSnapshot, FileChanges, StoreWrite};
 pub use stamp::{Stamp, StampMismatch};

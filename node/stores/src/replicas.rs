@@ -227,6 +227,26 @@ impl ReplicaHost {
         }
     }
 
+    /// Sends the tiebreaker of `store` the commits that wait for a batch, so that their messages don't overtake them.
+    pub async fn hurry_batch(&self, store: &ComponentId) {
+        let Some(group) = self.groups().by_storage.get(store).cloned() else { return };
+        let (done, sent) = tokio::sync::oneshot::channel();
+        group.send(Command::HurryBatch(done)).await;
+        _ = sent.await;
+    }
+
+    /// Lets the logs record how far the data has come. A backup that is older there looks like another history than its own.
+    pub async fn flush_all(&self) {
+        /// The backup is sound without it, so a replica that is stuck does not hold that up.
+        const TIMEOUT: Duration = Duration::from_secs(5);
+        let flush = async |group: Arc<Group>| {
+            let (done, flushed) = tokio::sync::oneshot::channel();
+            group.send(Command::Flush(done)).await;
+            _ = flushed.await;
+        };
+        _ = timeout(TIMEOUT, join_all(self.all().into_iter().map(flush))).await;
+    }
+
     /// The stores of its own site of which this node has a replica.
     pub fn stores(&self) -> Vec<ComponentId> {
         let groups = self.all().into_iter();

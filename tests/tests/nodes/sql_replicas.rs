@@ -520,9 +520,41 @@ async fn an_only_replica_with_a_damaged_log_continues_after_a_repair() {
     let mut node = mesh.node("a").start().await;
     declare(&mesh, &node, "replicas = 1").await;
     first_order(&node).await;
-    let acknowledged = crash_with_an_order_only_in_the_log(&mut node).await;
+    let acknowledged = crash_with_an_order_only_in_the_database(&mesh, &mut node).await;
     damage_last_entry(&node.data().join("state.redb"));
+    continues_without_its_last_order(node, acknowledged).await;
+}
 
+#[tokio::test]
+async fn a_backup_right_after_a_write_has_the_replica_flush_it_first() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    declare(&mesh, &node, "replicas = 1").await;
+    first_order(&node).await;
+    let unflushed = folder(&node).join("default/data.sqlite-unflushed");
+    eventually("the first flush", PATIENCE, async || holds(!unflushed.exists(), &unflushed)).await;
+
+    insert(&node, 2).await;
+    eventually("the order is applied", PATIENCE, async || {
+        holds(file(&node).is_some_and(|bytes| bytes.len() > 200_000), "the file is short")
+    })
+    .await;
+    node.verb(["backup", mesh.folder().join("backup").to_str().unwrap()]).await.ok();
+    assert!(!unflushed.exists());
+}
+
+#[tokio::test]
+async fn an_only_replica_with_a_lost_tail_continues_after_a_repair() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    declare(&mesh, &node, "replicas = 1").await;
+    first_order(&node).await;
+    let acknowledged = crash_with_an_order_only_in_the_log(&mut node).await;
+    fs::remove_file(node.data().join("state.redb.tail")).unwrap();
+    continues_without_its_last_order(node, acknowledged).await;
+}
+
+async fn continues_without_its_last_order(mut node: TestNode, acknowledged: u32) {
     node.restart().await;
     node.has_logged("has no usable log").await;
     let found = node.verb(["store", "check", "shop"]).await;
@@ -543,7 +575,7 @@ async fn a_damaged_log_is_reported_with_a_remedy_if_the_second_replica_has_never
     let mut node = mesh.node("a").start().await;
     declare(&mesh, &node, "replicas = 2\nduring_partition = \"majority\"").await;
     first_order(&node).await;
-    let acknowledged = crash_with_an_order_only_in_the_log(&mut node).await;
+    let acknowledged = crash_with_an_order_only_in_the_database(&mesh, &mut node).await;
     damage_last_entry(&node.data().join("state.redb"));
 
     node.restart().await;
@@ -563,6 +595,22 @@ async fn a_damaged_log_is_reported_with_a_remedy_if_the_second_replica_has_never
 
 /// Adds orders to the first, and leaves the files as a power cut before the last flush does. Returns the number of orders.
 async fn crash_with_an_order_only_in_the_log(node: &mut TestNode) -> u32 {
+    crash_before_a_flush(node, async |_, _| {}).await
+}
+
+/// The same, after another write has moved that order from the database's tail into the database.
+async fn crash_with_an_order_only_in_the_database(mesh: &TestMesh, node: &mut TestNode) -> u32 {
+    crash_before_a_flush(node, async |node, count| {
+        let text =
+            format!("app = \"other-{count}\"\n[provider.keys]\ncontract = \"wasi:keyvalue\"\n");
+        let manifest = mesh.write("other.toml", &text);
+        node.verb(["apply", manifest.to_str().unwrap(), "--wait", "0"]).await.ok();
+    })
+    .await
+}
+
+/// `meanwhile` runs between the last order and the crash, with the number of the attempt.
+async fn crash_before_a_flush(node: &mut TestNode, meanwhile: impl AsyncFn(&TestNode, u32)) -> u32 {
     let stamp = folder(node).join(".replica/stamp");
     let database = folder(node).join("default");
     insert(node, 2).await;
@@ -578,6 +626,7 @@ async fn crash_with_an_order_only_in_the_log(node: &mut TestNode) -> u32 {
         let before = fs::read(&stamp).unwrap();
 
         insert(node, count + 1).await;
+        meanwhile(node, count).await;
         node.kill();
         // The log drops an entry only after a new stamp.
         if fs::read(&stamp).unwrap() == before {

@@ -28,7 +28,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::{self, DataDir, DataDirLock};
 use wattle_node_local::system::disable_core_dumps;
 use wattle_node_storage::audit::{self, Audit, Folder};
-use wattle_node_storage::state::RecordTable;
+use wattle_node_storage::state::{Database, RecordTable};
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
 
@@ -187,6 +187,7 @@ async fn serve(
         telemetry,
     };
     let (node, records, kept) = Node::new(work.clone(), &data_dir, &key, settings, audit.clone())?;
+    node.database.allow_tail(&lock);
     // Secrets are decrypted in memory, so disable core dumps and keep other processes of this user from reading it.
     if let Err(error) = disable_core_dumps() {
         tracing::warn!(%error, "a crash of this node may write its memory to a file");
@@ -344,6 +345,9 @@ async fn serve(
     }
     drop(mover);
     let is_switching = restarts && node.leave.notified().now_or_never().is_none();
+    if let Err(error) = close_tail(&node.database, &lock).await {
+        tracing::warn!("earlier versions can't open the data folder: {error:#}");
+    }
     drop(node);
     audit.close();
     if let Some((mut own, trial)) = switch
@@ -354,6 +358,14 @@ async fn serve(
     drop(lock);
     tracing::info!("stopped");
     Ok(if is_switching { Ended::Switching } else { Ended::Stopped })
+}
+
+/// Leaves the database complete in one file, as earlier versions expect it.
+async fn close_tail(database: &Database, lock: &DataDirLock) -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    let closed = tokio::time::timeout(TIMEOUT, database.close_tail()).await;
+    closed.context("the disk does not respond")??;
+    lock.release_tail()
 }
 
 async fn start_mesh(

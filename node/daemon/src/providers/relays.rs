@@ -287,7 +287,18 @@ struct LogDatabase {
 
 impl LogHost for LogDatabase {
     fn run(&self, statements: Statements) -> BoxFuture<'_, Result<Vec<SqlReply>, SqlError>> {
-        Box::pin(self.providers.run_in_log(&self.name, statements))
+        Box::pin(async move {
+            let is_read = !statements.is_transaction;
+            let replies = self.providers.run_in_log(&self.name, statements).await?;
+
+            // The log sends the messages that it has read.
+            let has_rows =
+                |reply: &SqlReply| matches!(reply, SqlReply::Rows(it) if !it.rows.is_empty());
+            if is_read && replies.iter().any(has_rows) {
+                self.providers.replicas.hurry_batch(&self.name.store).await;
+            }
+            Ok(replies)
+        })
     }
 
     fn state(&self) -> LogState {

@@ -24,6 +24,13 @@ const NEXT: &str = "lock.next";
 /// The prefix of the file that names the required version: `needs-wattle-0.2`.
 const NEEDS: &str = "needs-wattle-";
 
+/// The first release that reads the database's tail.
+const FIRST_WITH_TAIL: Release = (0, 4);
+
+/// The file in `lock` that requires that release while there is a tail. The third number is never compared, and keeps it
+/// apart from a requirement that lasts.
+pub const NEEDS_TAIL: &str = "needs-wattle-0.4.0";
+
 /// A version of Wattle, as far as formats depend on it: its first two numbers.
 pub type Release = (u32, u32);
 
@@ -84,9 +91,29 @@ impl DataDirLock {
 
     /// Makes versions before `release` refuse the folder. Call it before writing anything that they can't read.
     pub fn require(&self, release: Release) -> Result<()> {
+        self.mark(release, &format!("{NEEDS}{}.{}", release.0, release.1))
+    }
+
+    /// Like [`Self::require`], for as long as the database has a [tail](super::DATABASE_TAIL).
+    pub fn require_for_tail(&self) -> Result<()> {
+        self.mark(FIRST_WITH_TAIL, NEEDS_TAIL)
+    }
+
+    /// Undoes [`Self::require_for_tail`].
+    pub fn release_tail(&self) -> Result<()> {
+        let folder = self.root.join(LOCK);
+        let path = folder.join(NEEDS_TAIL);
+        if path.exists() {
+            let removed = fs::remove_file(&path).and_then(|()| File::open(folder)?.sync_all());
+            removed.with_context(|| format!("can't delete {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn mark(&self, release: Release, name: &str) -> Result<()> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let (path, name) = (self.root.join(LOCK), format!("{NEEDS}{}.{}", release.0, release.1));
-        if path.join(&name).exists() {
+        let path = self.root.join(LOCK);
+        if path.join(name).exists() {
             return Ok(());
         }
         let fallback = *self.fallback.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,14 +122,14 @@ impl DataDirLock {
         }
         let text = "This data folder holds what earlier versions of Wattle can't read.\n";
         if path.is_dir() {
-            return replace_file(&path.join(&name), text.as_bytes());
+            return replace_file(&path.join(name), text.as_bytes());
         }
         let next = self.root.join(NEXT);
         let replace = || -> Result<File> {
             // A crash may have left either a file or a folder.
             let _ = fs::remove_file(&next);
             make_private_folder(&next)?;
-            replace_file(&next.join(&name), text.as_bytes())?;
+            replace_file(&next.join(name), text.as_bytes())?;
             let folder = File::open(&next)?;
             flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
             // Swap atomically if the file system can, so that another node never finds the lock missing.

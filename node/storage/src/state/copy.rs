@@ -12,6 +12,7 @@ use redb::{
 };
 use wattle_node_local::data_dir;
 
+use super::database::{Routine, TAIL};
 use super::{Database, catch_damage, keyvalue, messages};
 
 /// Approximate size of one transaction, in bytes.
@@ -21,7 +22,11 @@ const BYTES_PER_TRANSACTION: usize = 32 << 20;
 type OnProgress<'a> = dyn FnMut(u64, u64) -> Result<()> + 'a;
 
 /// The database at one moment. Its file keeps deleted rows until this is dropped.
-pub struct DatabaseSnapshot(ReadTransaction);
+pub struct DatabaseSnapshot {
+    read: ReadTransaction,
+    /// The writes that waited in the tail.
+    tail: Vec<Routine>,
+}
 
 impl DatabaseSnapshot {
     /// Fails if a repair has left out data, and no operator has accepted that.
@@ -32,17 +37,20 @@ impl DatabaseSnapshot {
                  (wattle store check says how)"
             );
         }
-        catch_damage(|| database.read()).map(Self)
+        let (read, tail) = catch_damage(|| database.read_with_tail(|_| true))?;
+        Ok(Self { read, tail })
     }
 
     /// Writes all rows to a new database at `to`.
     pub fn copy_to(self, to: &Path, on_progress: &mut OnProgress<'_>) -> Result<()> {
         // redb would create a world-readable file.
         drop(data_dir::open_private(to)?);
-        let (read, to) = (self.0, builder().create(to)?);
+        let Self { read, tail } = self;
+        let to = builder().create(to)?;
         catch_damage(|| {
-            let names: Vec<String> =
-                read.list_tables()?.map(|table| table.name().to_owned()).collect();
+            // The copy has no tail.
+            let names = read.list_tables()?.map(|table| table.name().to_owned());
+            let names: Vec<String> = names.filter(|name| name != TAIL.name()).collect();
             let mut copy = Copy { read, to, done: 0, of: 0, on_progress };
             // First count the rows, then copy them.
             for counting in [true, false] {
@@ -50,7 +58,10 @@ impl DatabaseSnapshot {
                     copy.table(name, counting)?;
                 }
             }
-            Ok(())
+
+            let transaction = copy.to.begin_write()?;
+            tail.iter().try_for_each(|write| write.apply(&transaction))?;
+            Ok(transaction.commit()?)
         })
     }
 }

@@ -8,6 +8,9 @@ mod lone;
 mod losses;
 mod pages;
 mod rebuild;
+mod tail;
+mod tail_file;
+mod tail_format;
 mod verified;
 mod walk;
 mod writer;
@@ -20,15 +23,18 @@ use std::thread::JoinHandle;
 use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
 use tokio::sync::oneshot;
+use wattle_node_local::data_dir::DataDirLock;
 
 pub use self::abortable::UncertainCommit;
 use self::batch::{Queued, Urgency};
 use self::file::DatabaseFile;
 pub(crate) use self::file::SharedLosses;
 use self::lone::LoneWrites;
+pub(super) use self::tail::{Routine, Subject, TAIL};
+use self::tail::{SharedTail, Tail};
 pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
-use self::writer::{Job, write_batches};
+use self::writer::{Job, job, write_batches};
 use super::reserve::Reserve;
 
 /// Capacity of the write queue.
@@ -50,6 +56,7 @@ struct Inner {
     file: Arc<DatabaseFile>,
     reserve: Arc<Reserve>,
     lone: Arc<LoneWrites>,
+    tail: SharedTail,
     // Dropped before the thread is joined, which ends it.
     jobs: Option<SyncSender<Queued<Job>>>,
     writer: Option<JoinHandle<()>>,
@@ -73,16 +80,26 @@ impl Database {
             )
         })?;
         let (file, reserve, lone) = (Arc::new(file), Arc::new(reserve), Arc::default());
+        let mut tail = Tail::recover(&file)
+            .with_context(|| format!("can't read the newest writes to {}", path.display()))?;
+        let shared_tail = tail.shared();
         let (jobs, queue) = sync_channel(QUEUE);
         let writer = std::thread::Builder::new()
             .name("wattle-db-writer".into())
             .spawn({
                 let (file, reserve, lone) =
                     (Arc::clone(&file), Arc::clone(&reserve), Arc::clone(&lone));
-                move || write_batches(&file, &reserve, &lone, &queue)
+                move || write_batches(&file, &mut tail, &reserve, &lone, &queue)
             })
             .context("can't start the database's writer thread")?;
-        let inner = Inner { file, reserve, lone, jobs: Some(jobs), writer: Some(writer) };
+        let inner = Inner {
+            file,
+            reserve,
+            lone,
+            tail: shared_tail,
+            jobs: Some(jobs),
+            writer: Some(writer),
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -99,6 +116,33 @@ impl Database {
     /// Reads at a consistent point. Use the transaction inside [`Database::read_again`] or [`catch_damage`].
     pub(crate) fn read(&self) -> Result<redb::ReadTransaction> {
         self.inner.file.ensure_open()?.begin_read().context("can't read the database")
+    }
+
+    /// Like [`Database::read`], with those routine writes that it lacks, and that are `wanted`.
+    pub(super) fn read_with_tail(
+        &self,
+        wanted: impl Fn(&Subject) -> bool,
+    ) -> Result<(redb::ReadTransaction, Vec<Routine>)> {
+        self.inner.tail.read_with(wanted, || self.read())
+    }
+
+    /// Lets routine writes wait in a file that earlier versions can't read, whenever `lock` allows that.
+    pub fn allow_tail(&self, lock: &Arc<DataDirLock>) {
+        _ = self.send(Urgency::Now, Job::AllowTail(Arc::downgrade(lock)));
+    }
+
+    /// Moves all writes into the database itself from now on, so that earlier versions can open it.
+    pub async fn close_tail(&self) -> Result<()> {
+        let (done, told) = oneshot::channel();
+        self.send(Urgency::Now, Job::CloseTail(done))?;
+        told.await.context(WRITE_ABORTED)?
+    }
+
+    /// Makes a routine write durable. `room` is that of [`Database::write_with_room`].
+    pub(super) async fn write_to_tail(&self, write: Routine, room: Option<u64>) -> Result<()> {
+        let (done, told) = oneshot::channel();
+        self.send(Urgency::Now, Job::Routine(write, room, done))?;
+        told.await.context(WRITE_ABORTED)?
     }
 
     /// Runs `read`, which uses [`Database::read`]. Retries once if the database was closed meanwhile, as happens after
@@ -204,15 +248,10 @@ impl Database {
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
         D: FnOnce(Result<T>) + Send + 'static,
     {
-        let job: Job = Box::new(move |transaction| {
-            let outcome = transaction.map_err(|error| anyhow::anyhow!("{error}")).and_then(change);
-            Box::new(move |committed: Result<(), String>| {
-                done(match committed {
-                    Ok(()) => outcome,
-                    Err(error) => outcome.and(Err(anyhow::anyhow!(error))),
-                });
-            })
-        });
+        self.send(urgency, Job::Change(job(change, done)))
+    }
+
+    fn send(&self, urgency: Urgency, job: Job) -> Result<()> {
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
         // A full queue means that the disk can't keep up. Fail at once instead of blocking the caller.
         jobs.try_send((urgency, job)).map_err(|_| {

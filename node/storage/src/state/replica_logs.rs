@@ -1,17 +1,22 @@
-//! The logs of this node's `majority` replicas. They share the database's group commit, and so one sync.
+//! The logs of this node's `majority` replicas. They share the database's group commit, and so one sync. Their routine
+//! writes wait in the database's tail, so each read adds those.
 
-use std::sync::Arc;
+mod write;
 
-use anyhow::{Context as _, Result, ensure};
-use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::Entry;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
-use wattle_mesh_core::consensus::{DiskWrite, Meta, Saved, Standing, Timeline};
+use wattle_mesh_core::consensus::{Meta, Saved, Standing};
 
+pub use self::write::{LogNotes, LogWrite};
+use super::database::{Routine, Subject};
 use super::{DamagedPage, Database, Stamp};
 
 /// For each replica its entries, and then its [`Head`], so that an append changes one page. The table has the type that
@@ -60,17 +65,6 @@ impl Progress {
     }
 }
 
-/// The driver's metadata, saved together with a log.
-#[derive(Debug, Default)]
-pub struct LogNotes {
-    /// The stamp of the last flush.
-    pub stamp: Option<Arc<Stamp>>,
-    /// The time of the last write, if that has changed.
-    pub last_write: Option<UnixMillis>,
-    /// The timeline, if that has changed.
-    pub timeline: Option<Timeline>,
-}
-
 /// A handle on the logs; cheap to clone.
 #[derive(Clone)]
 pub struct ReplicaLogs {
@@ -101,46 +95,48 @@ impl ReplicaLogs {
 
     /// All replicas, or an error if a page is damaged. Blocks.
     pub fn list_unrepaired(&self) -> Result<Vec<(ReplicaName, Meta)>> {
-        Database::read_again(|| self.heads())
-    }
-
-    fn heads(&self) -> Result<Vec<(ReplicaName, Meta)>> {
-        let table = match self.database.read()?.open_table(REPLICAS) {
-            Err(TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
-            table => table?,
-        };
-        let (mut found, mut from) = (Vec::new(), String::new());
-        while let Some(row) = table.range::<&str>(&*from..)?.next().transpose()? {
-            let storage = row.0.value().split('\0').next().unwrap_or_default().to_owned();
-            if let Some(head) = table.get(&*head_key(&storage))? {
-                let Head::V1 { name, meta, .. } = wire::decode(head.value())?;
-                found.push((name, meta));
+        Database::read_again(|| {
+            let (read, tail) = self.database.read_with_tail(|_| true)?;
+            let mut all = match read.open_table(REPLICAS) {
+                Err(TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
+                table => heads(&table?)?,
+            };
+            let newer = tail.into_iter().filter_map(log_write);
+            let mut newer: BTreeMap<_, _> =
+                newer.map(|it| (it.storage().clone(), it.meta)).collect();
+            for (name, meta) in &mut all {
+                if let Some(newer) = newer.remove(&name.storage) {
+                    *meta = newer;
+                }
             }
-            drop(row);
-            from = format!("{storage}\x01");
-        }
-        Ok(found)
+            Ok(all)
+        })
     }
 
     /// The saved state of a replica; the default if there is none. It has no log if that is damaged. Blocks.
     pub fn load(&self, storage: &ComponentId) -> Result<Saved> {
-        let storage = storage.to_string();
         Database::read_again(|| {
-            let table = match self.database.read()?.open_table(REPLICAS) {
+            let (read, newer) = self.read(storage)?;
+            let storage = storage.to_string();
+            let table = match read.open_table(REPLICAS) {
                 Err(TableError::TableDoesNotExist(_)) => return Ok(Saved::default()),
                 table => table?,
             };
             let Some(head) = table.get(&*head_key(&storage))? else { return Ok(Saved::default()) };
-            let Head::V1 { mut meta, last, .. } = wire::decode(head.value())?;
+            let Head::V1 { meta, last, .. } = wire::decode(head.value())?;
+            let (mut meta, last, newest) =
+                newer.map_or((meta, last, Vec::new()), |it| (it.meta, it.last, it.entries));
             let timeline = table.get(&*timeline_key(&storage))?;
             meta.timeline =
                 timeline.and_then(|row| wire::decode(row.value()).ok()).unwrap_or_default();
+
             let base = meta.base.position.index;
+            let end = newest.first().map_or(last + 1, |entry| entry.position.index);
             let read = super::catch_damage(|| {
-                let (first, end) = (entry_key(&storage, base + 1), entry_key(&storage, last + 1));
+                let (first, end) = (entry_key(&storage, base + 1), entry_key(&storage, end));
                 let rows = table.range::<&str>(&*first..&*end)?;
-                rows.map(|row| Ok(wire::decode::<Entry>(row?.1.value())?))
-                    .collect::<Result<Vec<_>>>()
+                let older = rows.map(|row| Ok(wire::decode::<Entry>(row?.1.value())?));
+                older.chain(newest.into_iter().map(Ok)).collect::<Result<Vec<_>>>()
             });
             match read {
                 Ok(entries) if base + entries.len() as u64 == last => Ok(Saved { meta, entries }),
@@ -158,37 +154,51 @@ impl ReplicaLogs {
             return Ok(None);
         }
         Database::read_again(|| {
-            let table = self.database.read()?.open_table(REPLICAS)?;
-            let Some(row) = table.get(&*stamp_key(&storage.to_string()))? else { return Ok(None) };
-            let (progress, stamp): (Progress, Stamp) = wire::decode(row.value())?;
-            Ok((progress == Progress::of(meta)).then_some(stamp))
+            let (read, newer) = self.read(storage)?;
+            let row = read.open_table(REPLICAS)?.get(&*stamp_key(&storage.to_string()))?;
+            let saved =
+                row.map(|row| wire::decode::<(Progress, Stamp)>(row.value())).transpose()?;
+            let newer = newer.and_then(|it| Some((Progress::of(&it.meta), it.stamp?)));
+            let mut stamps = saved.into_iter().chain(newer);
+            Ok(stamps.find(|(progress, _)| *progress == Progress::of(meta)).map(|(_, it)| it))
         })
     }
 
     /// The time at which the log last got a write, if that is known. Blocks.
     pub fn last_write(&self, storage: &ComponentId) -> Option<UnixMillis> {
         let read = Database::read_again(|| {
-            let table = self.database.read()?.open_table(REPLICAS)?;
-            let row = table.get(&*time_key(&storage.to_string()))?;
-            Ok(row.and_then(|row| wire::decode(row.value()).ok()))
+            let (read, newer) = self.read(storage)?;
+            let row = read.open_table(REPLICAS)?.get(&*time_key(&storage.to_string()))?;
+            let saved = row.and_then(|row| wire::decode(row.value()).ok());
+            Ok(newer.and_then(|it| it.last_write).or(saved))
         });
         read.ok()?
     }
 
-    /// Makes `writes` in one transaction, with the `notes`. With `room`, it is refused unless the disk
-    /// has that many bytes to spare.
-    pub async fn write(
-        &self,
-        name: ReplicaName,
-        writes: Vec<DiskWrite>,
-        notes: LogNotes,
-        room: Option<u64>,
-    ) -> Result<()> {
-        let change = move |transaction: &WriteTransaction| write(transaction, name, writes, &notes);
+    /// The database, and the later writes of one replica.
+    fn read(&self, storage: &ComponentId) -> Result<(ReadTransaction, Option<LogWrite>)> {
+        let own = Subject::Log(storage.clone());
+        let (read, tail) = self.database.read_with_tail(|subject| *subject == own)?;
+        Ok((read, tail.into_iter().find_map(log_write)))
+    }
+
+    /// Makes `write` durable. With `room`, it is refused unless the disk has that many bytes to spare.
+    pub async fn write(&self, write: LogWrite, room: Option<u64>) -> Result<()> {
+        write.check()?;
+        let change = move |transaction: &WriteTransaction| write.apply(transaction);
         match room {
             Some(bytes) => self.database.write_with_room(bytes, change).await,
             None => self.database.write(change).await,
         }
+    }
+
+    /// The same for a write whose metadata [continues](Meta::continues) the saved one. It costs the disk much less.
+    pub async fn write_routine(&self, write: LogWrite, room: Option<u64>) -> Result<()> {
+        if write.timeline.is_some() {
+            return self.write(write, room).await;
+        }
+        write.check()?;
+        self.database.write_to_tail(Routine::Log(Box::new(write)), room).await
     }
 
     /// The bytes that may still be stored; `None` if the free space is unknown.
@@ -225,59 +235,45 @@ impl ReplicaLogs {
     }
 }
 
-fn write(
-    transaction: &WriteTransaction,
-    name: ReplicaName,
-    writes: Vec<DiskWrite>,
-    notes: &LogNotes,
-) -> Result<()> {
-    let (storage, mut table) = (name.storage.to_string(), transaction.open_table(REPLICAS)?);
-    let head = head_key(&storage);
-    // The range of the entries that the table may have.
-    let (mut base, mut end, before) = match table.get(&*head)?.map(|row| wire::decode(row.value()))
-    {
-        Some(Ok(Head::V1 { meta, last, .. })) => {
-            (meta.base.position.index, last, Some(Progress::of(&meta)))
+/// Takes the vote and the log of each replica that may have had writes in a tail that is lost.
+pub(super) fn lose_tail(transaction: &WriteTransaction) -> Result<()> {
+    let mut table = transaction.open_table(REPLICAS)?;
+    for (name, meta) in heads(&table)? {
+        if meta.standing == Standing::Member {
+            tracing::error!(store = %name.instance(), "the end of the replica's log is lost");
+            let storage = name.storage.to_string();
+            let (first, end) = (entry_key(&storage, 0), entry_key(&storage, u64::MAX));
+            table.retain_in::<&str, _>(&*first..&*end, |_, _| false)?;
+
+            let Saved { meta, .. } = meta.without_log();
+            let head = Head::V1 { name, last: meta.base.position.index, meta };
+            table.insert(&*head_key(&storage), wire::encode(&head)?.as_slice())?;
         }
-        _ => (0, u64::MAX - 1, None),
-    };
-    let mut newest = None;
-    for DiskWrite { meta, entries, last, .. } in writes {
-        let next_base = meta.base.position.index;
-        ensure!(next_base <= last, "the log of `{storage}` ends before its base");
-        for (after, upto) in [(base, next_base.min(end)), (last, end)] {
-            if after < upto {
-                let (first, stop) = (entry_key(&storage, after + 1), entry_key(&storage, upto + 1));
-                table.retain_in::<&str, _>(&*first..&*stop, |_, _| false)?;
-            }
-        }
-        for entry in &entries {
-            let key = entry_key(&storage, entry.position.index);
-            table.insert(&*key, wire::encode(entry)?.as_slice())?;
-        }
-        if meta.standing == Standing::Retired {
-            table.remove(&*time_key(&storage))?;
-        }
-        (base, end, newest) = (next_base, last, Some(meta));
-    }
-    if let Some(time) = notes.last_write {
-        table.insert(&*time_key(&storage), wire::encode(&time)?.as_slice())?;
-    }
-    if let Some(timeline) = &notes.timeline {
-        table.insert(&*timeline_key(&storage), wire::encode(timeline)?.as_slice())?;
-    }
-    if let Some(meta) = newest {
-        let progress = Progress::of(&meta);
-        if before.as_ref() != Some(&progress) {
-            let key = stamp_key(&storage);
-            match notes.stamp.as_deref() {
-                Some(stamp) => table.insert(&*key, wire::encode(&(progress, stamp))?.as_slice())?,
-                None => table.remove(&*key)?,
-            };
-        }
-        table.insert(&*head, wire::encode(&Head::V1 { name, meta, last: end })?.as_slice())?;
     }
     Ok(())
+}
+
+fn log_write(write: Routine) -> Option<LogWrite> {
+    match write {
+        Routine::Log(write) => Some(*write),
+        Routine::Note(..) => None,
+    }
+}
+
+fn heads(
+    table: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> Result<Vec<(ReplicaName, Meta)>> {
+    let (mut found, mut from) = (Vec::new(), String::new());
+    while let Some(row) = table.range::<&str>(&*from..)?.next().transpose()? {
+        let storage = row.0.value().split('\0').next().unwrap_or_default().to_owned();
+        if let Some(head) = table.get(&*head_key(&storage))? {
+            let Head::V1 { name, meta, .. } = wire::decode(head.value())?;
+            found.push((name, meta));
+        }
+        drop(row);
+        from = format!("{storage}\x01");
+    }
+    Ok(found)
 }
 
 fn entry_key(storage: &str, index: u64) -> String {
@@ -301,75 +297,4 @@ fn stamp_key(storage: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use wattle_contracts::consensus::{EntryKind, Position};
-
-    use super::*;
-
-    fn change(base: u64, term: u64, indexes: std::ops::RangeInclusive<u64>) -> DiskWrite {
-        let mut meta = Meta { standing: Standing::Member, term, ..Meta::default() };
-        meta.base.position.index = base;
-        let entry = |index| Entry {
-            position: Position { term, index },
-            kind: EntryKind::Effect,
-            data: vec![index as u8; 3].into(),
-        };
-        DiskWrite { number: 0, meta, last: *indexes.end(), entries: indexes.map(entry).collect() }
-    }
-
-    fn name(storage: &str) -> ReplicaName {
-        ReplicaName {
-            storage: storage.parse().unwrap(),
-            store: storage.parse().unwrap(),
-            site: None,
-            contract: "wasi:keyvalue".into(),
-        }
-    }
-
-    #[tokio::test]
-    async fn a_stamp_counts_only_for_the_progress_that_it_was_saved_with() {
-        let folder = tempfile::tempdir().unwrap();
-        let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
-        let own = name("shop/a");
-        let stamp =
-            Stamp::write(&folder.path().join("providers/shop/a"), None, Vec::new()).unwrap();
-        let write = change(1, 1, 2..=9);
-        let mut meta = write.meta.clone();
-        let notes = LogNotes { stamp: Some(Arc::new(stamp.clone())), ..LogNotes::default() };
-        logs.write(own.clone(), vec![write], notes, None).await.unwrap();
-        assert_eq!(logs.stamp(&own.storage, &meta).unwrap(), Some(stamp));
-
-        let continued_by_0_3 = Meta { applied: 5, ..meta.clone() };
-        assert_eq!(logs.stamp(&own.storage, &continued_by_0_3).unwrap(), None);
-        meta.mark_restored();
-        assert_eq!(logs.stamp(&own.storage, &meta).unwrap(), None);
-    }
-
-    #[tokio::test]
-    async fn a_log_is_loaded_as_its_writes_have_left_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
-        let (own, other) = (name("shop/a"), name("shop/a-b"));
-        logs.write(other.clone(), vec![change(0, 1, 1..=3)], LogNotes::default(), None)
-            .await
-            .unwrap();
-        let mut expected = Saved::default();
-        // Append, replace the end with less, compact, and jump ahead as after a copy.
-        for writes in [
-            vec![change(1, 1, 2..=9)],
-            vec![change(1, 2, 5..=6), change(4, 2, 7..=7)],
-            vec![change(20, 3, 21..=22)],
-        ] {
-            logs.write(own.clone(), writes.clone(), LogNotes::default(), None).await.unwrap();
-            writes.into_iter().for_each(|write| expected.apply(write));
-            assert_eq!(logs.load(&own.storage).unwrap(), expected);
-        }
-
-        logs.delete(&own.storage).await.unwrap();
-        logs.detach_all().unwrap();
-        let [(name, meta)] = logs.list().unwrap().try_into().unwrap();
-        assert_eq!(name, other);
-        assert_eq!(meta.standing, Standing::Detached { has_data: true, is_restored: true });
-        assert_eq!(logs.load(&other.storage).unwrap().entries.len(), 3);
-    }
-}
+mod tests;

@@ -9,13 +9,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use wattle_contracts::id::Digest;
 use wattle_node_local::data_dir::{
-    BACKUP, DOWNLOADS, PROCESSES, PROGRAM, make_private_folder, open_private,
+    BACKUP, DATABASE_TAIL, DOWNLOADS, NEEDS_TAIL, PROCESSES, PROGRAM, make_private_folder,
+    open_private,
 };
 
 use crate::data_access::RestorePoints;
 
 /// Names in a data folder that belong to a running node, are regenerated, are damaged, or can't be copied consistently.
-const LEFT_OUT: [&str; 10] = [
+const LEFT_OUT: [&str; 11] = [
+    DATABASE_TAIL,
     "state.redb.damaged",
     "lock.next",
     "api.sock",
@@ -73,8 +75,9 @@ fn names_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 pub(super) fn list(root: &Path, skip: &dyn Fn(&Path) -> bool) -> Result<Vec<PathBuf>> {
     let mut walk = Walk { root, skip, ancestors: Vec::new(), files: Vec::new() };
     walk.visit(Path::new(""))?;
-    // As a folder, it names the version that the data needs.
-    walk.files.retain(|file| file != Path::new("lock"));
+    // As a folder, it names the version that the data needs. A backup has no tail.
+    let lock = Path::new("lock");
+    walk.files.retain(|file| file != lock && *file != lock.join(NEEDS_TAIL));
     Ok(walk.files)
 }
 

@@ -28,8 +28,14 @@ pub(super) enum Command {
     /// A record names this later lineage.
     Succeeded(Lineage),
     Wake,
+    /// Send the tiebreaker what waits for a batch, and report that.
+    HurryBatch(oneshot::Sender<()>),
+    /// Flush the data, and drop the sender once that is saved.
+    Flush(oneshot::Sender<()>),
     /// A caller waits for the store.
     Doubt,
+    /// A request is in progress.
+    Busy,
     /// End, and set the data aside.
     Leave,
     MoveTo(Option<NodeId>),

@@ -54,12 +54,12 @@ impl ReplicaHost {
     fn report_waiting_callers(&self) {
         for group in self.all() {
             if group.with(|it| it.serving.as_ref().is_some_and(|(_, it)| it.gate().is_busy())) {
-                group.offer(Command::Doubt);
+                group.offer(Command::Busy);
             }
         }
     }
 
-    /// A follower notices the loss of its files with the next change. A leader without them makes none.
+    /// A follower notices the loss of its files with its next flush. A leader without them makes no change.
     async fn check_files_of_leaders(&self) {
         for group in self.all() {
             if group.with(|shared| std::mem::take(&mut shared.was_used)) {

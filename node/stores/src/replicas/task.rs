@@ -16,14 +16,14 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::clock::AgreedTime;
 use wattle_mesh_core::consensus::{
-    Cause, Choice, DiskWrite, Output, Replica, TakeOverError, Timeline, Work,
+    Cause, Choice, DiskWrite, Meta, Output, Replica, TakeOverError, Timeline, Work,
 };
 use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::following::{EffectStamp, is_mark};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::WallClock;
 use wattle_node_providers::replication::{Machine, Request, Tenure};
-use wattle_node_storage::state::{GateSeal, LogNotes};
+use wattle_node_storage::state::{GateSeal, LogNotes, LogWrite};
 
 use super::ReplicaHost;
 use super::group::{Command, Group, Source};
@@ -68,7 +68,13 @@ struct Task<'a> {
     /// The write in progress with the number of its last part, and the parts of the next one.
     writing: Option<BoxFuture<'a, Result<u64>>>,
     unwritten: Vec<DiskWrite>,
+    /// The metadata of the last write.
+    written: Meta,
     leading: Option<Leading>,
+    /// Those who wait until the next outputs are executed.
+    hurried: Vec<oneshot::Sender<()>>,
+    /// Those who wait for a flush, each with its index.
+    flushes: Vec<(u64, oneshot::Sender<()>)>,
     next_ticket: u64,
     /// The time of the last write that the log has.
     noted_write: Option<UnixMillis>,
@@ -124,7 +130,10 @@ impl<'a> Task<'a> {
             working: None,
             writing: None,
             unwritten: Vec::new(),
+            written: Meta::default(),
             leading: None,
+            hurried: Vec::new(),
+            flushes: Vec::new(),
             next_ticket: 0,
             noted_write: None,
             noted_timeline: Timeline::default(),
@@ -192,6 +201,8 @@ impl<'a> Task<'a> {
                 group.with(|shared| shared.last_effect = replica.last_applied_effect());
             }
             outputs.into_iter().for_each(|output| self.execute(output));
+            self.hurried.drain(..).for_each(|done| _ = done.send(()));
+            self.flushes.retain(|(index, done)| !replica.has_flushed(*index) && !done.is_closed());
             self.begin_write(replica.is_leader());
             let next = replica.next_deadline();
             if std::mem::replace(&mut deadline, next) != next && next != Time::NEVER {
@@ -207,6 +218,7 @@ impl<'a> Task<'a> {
             logs.stamp(&storage, &saved.meta).map(|stamp| (saved, stamp, logs.last_write(&storage)))
         };
         let (saved, stamp, last_write) = spawn_blocking(load).await??;
+        self.written = saved.meta.clone();
         self.noted_write = last_write;
         self.noted_index = saved.meta.base.position.index + saved.entries.len() as u64;
         self.group.with(|shared| {
@@ -229,7 +241,7 @@ impl<'a> Task<'a> {
         Ok(replica)
     }
 
-    fn handle_command(&self, replica: &mut Replica, command: Command) -> Result<()> {
+    fn handle_command(&mut self, replica: &mut Replica, command: Command) -> Result<()> {
         let now = self.host.state.now();
         match command {
             Command::Message(from, mut message) => {
@@ -240,9 +252,15 @@ impl<'a> Task<'a> {
             Command::Found(epoch) => replica.found(now, WallClock::default().now(), epoch),
             Command::Succeeded(lineage) => replica.handle_lineage(lineage),
             Command::Doubt => replica.doubt(now),
+            Command::Busy => replica.note_callers(now),
             Command::Leave => replica.leave(),
             Command::MoveTo(node) => replica.move_to(now, node),
             Command::Wake => replica.wake(now),
+            Command::HurryBatch(done) => {
+                replica.hurry_batch(now);
+                self.hurried.push(done);
+            }
+            Command::Flush(done) => self.flushes.push((replica.hurry_flush(now), done)),
             Command::Verify => replica.verify(now),
             Command::Detach => replica.detach(),
             Command::Stop => replica.stop(now),
@@ -415,10 +433,21 @@ impl<'a> Task<'a> {
         let room = (bytes >= LARGE_WRITE && !is_leader).then_some(bytes as u64);
         let logs = &self.host.logs;
         let notes = self.notes_for(&writes);
-        self.writing =
-            Some(Box::pin(
-                async move { logs.write(name, writes, notes, room).await.map(|()| number) },
-            ));
+        let mut is_routine = true;
+        for write in &writes {
+            is_routine &= write.meta.continues(&self.written);
+            self.written.clone_from(&write.meta);
+        }
+
+        let Some(write) = LogWrite::new(name, writes, notes) else { return };
+        let written = async move {
+            let written = match is_routine {
+                true => logs.write_routine(write, room).await,
+                false => logs.write(write, room).await,
+            };
+            written.map(|()| number)
+        };
+        self.writing = Some(Box::pin(written));
     }
 
     /// The notes that change with `writes`.

@@ -238,6 +238,10 @@ async fn a_shop_sells_while_the_archive_is_full_and_lost_changes_are_a_gap() {
     })
     .await;
 
+    // Until the flush, the replica's log could supply the changes again.
+    let unflushed = till.data().join("providers/chain/shop/default/data.sqlite-unflushed");
+    eventually("the sales are flushed", PATIENCE, async || holds(!unflushed.exists(), &unflushed))
+        .await;
     till.stop(PATIENCE).await;
     fs::remove_dir_all(till.data().join("followers/journals")).unwrap();
     disk.empty();

@@ -136,6 +136,44 @@ async fn version_0_3_has_every_sale_of_a_trial_that_is_rolled_back() {
 }
 
 #[tokio::test]
+async fn version_0_3_refuses_a_folder_with_a_tail_and_has_every_sale_after_a_clean_stop() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "version_0_3_refuses_a_folder_with_a_tail_and_has_every_sale_after_a_clean_stop";
+    let Some(old) = V0_3.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let [mut a, mut b, mut c] = shop(&mesh, &old).await;
+    sell(&a, "shop", 1).await;
+
+    // The log that 0.3 leaves is not applied yet.
+    a.kill();
+    a.program(&paths::wattle());
+    a.restart().await;
+    sell(&a, "shop", 2).await;
+
+    // From here on, only `a` and `b` get the sales.
+    assert!(c.stop(PATIENCE).await.success());
+    for sale in 3..=5 {
+        sell(&a, "shop", sale).await;
+    }
+    a.kill();
+    b.kill();
+    assert!(a.data().join("state.redb.tail").exists());
+
+    let mut up = tokio::process::Command::new(&old);
+    up.args(["up", "--data"]).arg(a.data()).kill_on_drop(true);
+    let refusal = wattle_tests::command::run(up).await;
+    assert_eq!(refusal.code, Some(1), "{refusal:?}");
+    assert!(refusal.stderr.contains("start it with Wattle 0.4.0 or later"), "{refusal:?}");
+
+    a.restart().await;
+    assert!(a.stop(PATIENCE).await.success());
+    a.program(&old);
+    a.restart().await;
+    c.restart().await;
+    sell(&a, "shop", 6).await;
+}
+
+#[tokio::test]
 async fn a_store_of_0_3_gets_its_record_without_a_copy_and_a_take_over_fences_0_3() {
     let folder = tempfile::tempdir().unwrap();
     let test = "a_store_of_0_3_gets_its_record_without_a_copy_and_a_take_over_fences_0_3";

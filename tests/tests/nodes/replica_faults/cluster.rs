@@ -29,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout of a call. It also ends a transaction whose node was lost, which blocks the database until then.
 const CALL_TIMEOUT: &str = "3s";
 
-const DISK_MIB: u64 = 96;
+const DISK_MIB: u64 = 160;
 
 /// The nodes come first, so that they end before their disks.
 pub(super) struct Cluster {

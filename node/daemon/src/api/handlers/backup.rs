@@ -16,10 +16,11 @@ use wattle_node_api::{BackupLine, BackupRequest};
 use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::Database;
-use wattle_node_stores::backup;
+use wattle_node_stores::{ProviderAccess as _, backup};
 
 use super::{Shared, call_failure, ndjson};
 use crate::api::caller::Caller;
+use crate::providers::ProviderHost;
 
 pub(in crate::api) fn routes() -> Router<Shared> {
     Router::new().route("/v1/backup", post(make))
@@ -29,6 +30,7 @@ async fn make(
     State(data_dir): State<DataDir>,
     State(database): State<Database>,
     State(state): State<Arc<NodeState>>,
+    State(providers): State<Arc<ProviderHost>>,
     State(stop): State<CancellationToken>,
     Extension(caller): Extension<Caller>,
     Json(request): Json<BackupRequest>,
@@ -39,6 +41,7 @@ async fn make(
         }
     }
 
+    providers.replicas().flush_all().await;
     let (lines, answer) = mpsc::channel(64);
     tokio::task::spawn_blocking(move || {
         let line = match copy(&data_dir, &database, &stop, &request.to, &lines) {

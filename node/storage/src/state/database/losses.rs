@@ -85,6 +85,8 @@ impl Losses {
             }
             // A replica notices the gap in its log, and is copied again.
             table if table == replica_logs::REPLICAS.name() => {}
+            // The tail writes its mark again before it takes more, and a note is soon replaced.
+            table if [super::TAIL.name(), crate::state::notes::NOTES.name()].contains(&table) => {}
             table if records::is_table_of_records(table) => self.records = true,
             _ => self.messages = true,
         }

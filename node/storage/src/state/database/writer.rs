@@ -1,29 +1,62 @@
 //! The writer thread: commits the queued changes in batches, and maintains the file between them.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use parking_lot::MutexGuard;
 use redb::WriteTransaction;
+use tokio::sync::oneshot;
+use wattle_node_local::data_dir::DataDirLock;
 
 use super::batch::{self, Queued};
 use super::file::DatabaseFile;
 use super::lone::LoneWrites;
+use super::tail::{Routine, Tail};
 use super::verified::{DamagedPage, catch_damage};
 use crate::state::reserve::Reserve;
 
 /// Idle time after which the allocator state is saved for a quick repair.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
+/// A task of the writer thread.
+pub(super) enum Job {
+    Change(Change),
+    /// A write that may wait in the tail, with the room that it needs on the disk.
+    Routine(Routine, Option<u64>, oneshot::Sender<anyhow::Result<()>>),
+    AllowTail(Weak<DataDirLock>),
+    CloseTail(oneshot::Sender<anyhow::Result<()>>),
+}
+
 /// A change to the database. Its own channel reports whether it was committed.
-pub(super) type Job = Box<dyn FnOnce(Result<&WriteTransaction, &str>) -> Completion + Send>;
+pub(super) type Change = Box<dyn FnOnce(Result<&WriteTransaction, &str>) -> Completion + Send>;
 /// Run once the transaction that holds the change is on disk, or has failed.
 type Completion = Box<dyn FnOnce(Result<(), String>) + Send>;
+
+/// The change that runs `change`, and passes its result to `done` once that is on disk.
+pub(super) fn job<T, F, D>(change: F, done: D) -> Change
+where
+    T: Send + 'static,
+    F: FnOnce(&WriteTransaction) -> anyhow::Result<T> + Send + 'static,
+    D: FnOnce(anyhow::Result<T>) + Send + 'static,
+{
+    Box::new(move |transaction| {
+        let outcome = transaction.map_err(|error| anyhow!("{error}")).and_then(change);
+        Box::new(move |committed: Result<(), String>| {
+            done(match committed {
+                Ok(()) => outcome,
+                Err(error) => outcome.and(Err(anyhow!(error))),
+            });
+        })
+    })
+}
 
 /// Runs until the queue is closed.
 pub(super) fn write_batches(
     file: &DatabaseFile,
-    reserve: &Reserve,
+    tail: &mut Tail,
+    reserve: &Arc<Reserve>,
     lone: &LoneWrites,
     queue: &Receiver<Queued<Job>>,
 ) {
@@ -47,19 +80,68 @@ pub(super) fn write_batches(
             }
             Err(RecvTimeoutError::Disconnected) => return,
         };
+        let batch = batch::gather(first, queue, batch::MAX_DELAY);
+        let batch = changes_of(batch, file, tail, reserve);
+        if batch.is_empty() {
+            continue;
+        }
+
         is_settled = false;
         if reserve.needs_compaction(|| file.size().unwrap_or(0)) {
             compact_if_needed(file, reserve);
         }
-        let batch = batch::gather(first, queue, batch::MAX_DELAY);
         let writing = file.lock_writes();
         // If a change unwinds, the writers of its batch learn from their closed channels that it failed.
-        match catch_damage(|| Ok(write_batch(file, lone, batch))) {
+        match catch_damage(|| Ok(write_batch(file, tail, lone, batch))) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "can't write to the database"),
             Err(error) => recover(file, &writing, &error),
         }
     }
+}
+
+/// Completes a batch of routine writes in the tail. Otherwise returns the changes for a transaction, which costs no more
+/// with those writes than without.
+fn changes_of(
+    batch: Vec<Job>,
+    file: &DatabaseFile,
+    tail: &mut Tail,
+    reserve: &Arc<Reserve>,
+) -> Vec<Change> {
+    let routine = batch.iter().filter_map(|job| match job {
+        Job::Routine(write, ..) => Some(write),
+        _ => None,
+    });
+    let routine: Vec<&Routine> = routine.collect();
+    let is_appended = routine.len() == batch.len() && tail.append(&routine, file, reserve);
+
+    let mut changes = Vec::new();
+    for next in batch {
+        match next {
+            Job::Change(change) => changes.push(change),
+            Job::Routine(write, _, done) if is_appended => {
+                tail.note_appended(write);
+                _ = done.send(Ok(()));
+            }
+            Job::Routine(write, room, done) => {
+                let reserve = Arc::clone(reserve);
+                let change = move |transaction: &WriteTransaction| {
+                    room.map_or(Ok(()), |bytes| reserve.check(bytes))?;
+                    write.apply(transaction)
+                };
+                changes.push(job(change, move |outcome| drop(done.send(outcome))));
+            }
+            Job::AllowTail(lock) => tail.allow(lock),
+            Job::CloseTail(done) => {
+                if tail.forbid() {
+                    changes.push(job(|_| Ok(()), move |outcome| drop(done.send(outcome))));
+                } else {
+                    _ = done.send(Ok(()));
+                }
+            }
+        }
+    }
+    changes
 }
 
 /// Makes the file writable again after a change has unwound with `error`.
@@ -89,26 +171,33 @@ fn compact_if_needed(file: &DatabaseFile, reserve: &Reserve) {
 }
 
 /// Runs a batch in one transaction, and tells each of its writers.
-fn write_batch(file: &DatabaseFile, lone: &LoneWrites, batch: Vec<Job>) -> Result<(), String> {
+fn write_batch(
+    file: &DatabaseFile,
+    tail: &mut Tail,
+    lone: &LoneWrites,
+    batch: Vec<Change>,
+) -> Result<(), String> {
     let start = Instant::now();
-    let begun =
-        file.begin_write().map_err(|error| format!("can't write to the database: {error:#}"));
-    let transaction = match begun {
-        Ok(transaction) => transaction,
-        Err(error) => {
-            file.close();
-            for job in batch {
-                job(Err(&error))(Err(error.clone()));
+    let begun = file.begin_write().and_then(|begun| Ok((tail.move_into(file, &begun)?, begun)));
+    let (moved, transaction) =
+        match begun.map_err(|error| format!("can't write to the database: {error:#}")) {
+            Ok(begun) => begun,
+            Err(error) => {
+                file.close();
+                for job in batch {
+                    job(Err(&error))(Err(error.clone()));
+                }
+                return Err(error);
             }
-            return Err(error);
-        }
-    };
+        };
     let completions: Vec<Completion> = batch.into_iter().map(|job| job(Ok(&transaction))).collect();
     let committed =
         transaction.commit().map_err(|error| format!("can't write to the database: {error}"));
     if committed.is_err() {
         // Close before notifying the writers, so that their next read uses a reopened database.
         file.close();
+    } else {
+        tail.note_committed(moved);
     }
     lone.note_commit(completions.len(), start.elapsed());
     for completion in completions {
