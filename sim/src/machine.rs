@@ -53,6 +53,7 @@ use wattle_mesh_core::outbox;
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::replicator::Replicator;
 use wattle_mesh_core::time::Time;
+use wattle_mesh_core::timers::TimerNotes;
 
 use crate::mutant::Mutant;
 use crate::outside::Caller;
@@ -181,6 +182,8 @@ pub(crate) enum Then {
     Reserved(u64),
     /// A write of a replica's log, with the number of the replica's load and its own.
     Logged(Box<StoreInstance>, u64, u64),
+    /// This node's notes on its timers.
+    Noted(TimerNotes),
     /// A new state of a read-only copy.
     Copied(Box<StoreInstance>),
 }
@@ -356,6 +359,7 @@ impl Machine {
             ticks: Ticks::new(first, tick),
             settings,
         };
+        machine.load_timer_notes(cx);
         machine.load_records(cx);
         machine.load_groups(cx);
         for hint in hints {
@@ -443,7 +447,8 @@ impl Machine {
     pub(crate) fn written(&mut self, then: Then, is_done: bool, cx: &mut Cx<'_>) {
         match then {
             Then::Copied(instance) if is_done => self.copy_written(&instance, cx),
-            Then::Nothing | Then::Copied(_) => {}
+            Then::Noted(notes) if is_done => self.notes_written(&notes, cx),
+            Then::Nothing | Then::Copied(_) | Then::Noted(_) => {}
             Then::Logged(instance, load, number) => {
                 self.log_written(&instance, (load, number), is_done, cx)
             }

@@ -20,6 +20,9 @@ pub struct TimerRuns {
     /// The node's values of the labels that define the sites of the app's per-site timers.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub sites: Labels,
+    /// Identifies a record that later reports within its node's cell may continue; otherwise 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub revision: u64,
 }
 
 /// The last run of a timer on one node, and the streak of consecutive runs on that node that it ends.
@@ -89,6 +92,10 @@ impl TimerRuns {
     }
 }
 
+fn is_zero(revision: &u64) -> bool {
+    *revision == 0
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,7 +119,12 @@ mod tests {
         let name = |number: usize| format!("{number:0>63}").replacen('0', "t", 1).parse().unwrap();
         let timers = (0..TimerSpec::MAX_PER_APP).map(|n| (name(n), run(u64::MAX, Some(&why))));
         let sites = Labels::from([("l".repeat(128), "v".repeat(128))]);
-        let runs = TimerRuns { app: "shop".parse().unwrap(), timers: timers.collect(), sites };
+        let runs = TimerRuns {
+            app: "shop".parse().unwrap(),
+            timers: timers.collect(),
+            sites,
+            revision: u64::MAX,
+        };
         let (about, body) = runs.to_record(node);
         let record = Record::sign(&key, about, Hlc { millis: 5, counter: 0 }, body).unwrap();
         record.verify().unwrap();

@@ -137,6 +137,8 @@ pub enum Topic {
     Reach,
     /// The head of its audit log.
     Audit,
+    /// The notes on its timers. They are only pushed, since Wattle 0.3 drops an exchange with a topic that it doesn't know.
+    Timers,
     /// Its goodbye. This is not gossiped: a leaving node sends it to its peers.
     Left,
 }
@@ -146,9 +148,9 @@ impl Topic {
     pub const GOSSIPED: [Topic; 5] =
         [Topic::About, Topic::Runs, Topic::Load, Topic::Reach, Topic::Audit];
 
-    /// The gossiped topic with this name.
-    pub fn gossiped(name: &str) -> Option<Self> {
-        Self::GOSSIPED.into_iter().find(|topic| topic.name() == name)
+    /// The topic with this name, if it is pushed within the cell.
+    pub fn pushed(name: &str) -> Option<Self> {
+        Self::GOSSIPED.into_iter().chain([Self::Timers]).find(|topic| topic.name() == name)
     }
 
     /// Whether its statements must spread quickly, because calls and their routes depend on them.
@@ -164,6 +166,7 @@ impl Topic {
             Topic::Load => "load",
             Topic::Reach => reach::TOPIC,
             Topic::Audit => "audit",
+            Topic::Timers => "timers",
             Topic::Left => LEFT,
         }
     }

@@ -20,7 +20,7 @@
 //! Afterwards, the nodes that have run it compare their records, and report the result once.
 //!
 //! The timer of a per-site component runs at each site on its own: only that site's nodes and runs count
-//! ([`per_site`]).
+//! ([`per_site`]). Frequent runs are known only within their cell ([`notes`]).
 //!
 //! The members across an air gap don't count. An offline site therefore has a majority of its own, and uses it only
 //! for the timers of components that can't run anywhere else.
@@ -31,6 +31,7 @@
 //! [`TimerSpec::MAX_PER_APP`]: wattle_contracts::record::TimerSpec::MAX_PER_APP
 
 mod members;
+mod notes;
 mod output;
 mod per_site;
 mod runs;
@@ -40,7 +41,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
+use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
 
@@ -49,6 +50,8 @@ use super::live_nodes::LiveNodes;
 use super::offline::is_confined_to;
 use super::time::Time;
 use members::Members;
+use notes::Notes;
+pub use notes::{CellNotes, RECORD_INTERVAL, TimerNotes};
 pub use output::{Firing, Output, TimerId};
 use runs::{begin, end};
 use timer::{Due, Phase, Timer};
@@ -112,6 +115,7 @@ pub struct Timers {
     runs: BTreeMap<TimerId, BTreeMap<NodeId, TimerRun>>,
     /// The apps whose runs this node has yet to store, each with the time of the next write.
     unwritten: BTreeMap<AppName, Time>,
+    notes: Notes,
     wakes: Time,
     /// The wall clock at the last step.
     wall: Option<UnixMillis>,
@@ -131,6 +135,7 @@ impl Timers {
             older: BTreeSet::new(),
             runs: BTreeMap::new(),
             unwritten: BTreeMap::new(),
+            notes: Notes::default(),
             wakes: Time::NEVER,
             wall: None,
         }
@@ -156,6 +161,19 @@ impl Timers {
         };
         let components = self.timers.values().map(|timer| timer.component.clone());
         self.shared = components.filter(is_shared).collect();
+
+        let cell = desired.labels().get(CellName::LABEL).and_then(|name| name.parse().ok());
+        let is_confined = |id: &ComponentId| {
+            let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));
+            spec.zip(cell.as_ref()).is_some_and(|(spec, cell)| is_confined_to(&spec.on, cell))
+        };
+        let confined = self.timers.iter().filter(|(_, timer)| is_confined(&timer.component));
+        self.handle_confined(confined.map(|(id, _)| id.clone()).collect());
+    }
+
+    /// Sets the timers that only the nodes of this cell can run.
+    pub fn handle_confined(&mut self, timers: BTreeSet<TimerId>) {
+        self.notes.confined = timers;
     }
 
     /// Does the work that is due. Call it after every other input, and no later than at
@@ -364,9 +382,11 @@ impl Timers {
         }
         let is_due = |(_, at): &(&AppName, &Time)| **at <= now;
         changed.extend(self.unwritten.iter().filter(is_due).map(|(app, _)| app.clone()));
+        changed.extend(self.due_records().filter(|(_, at)| *at <= now).map(|(app, _)| app.clone()));
         for app in changed {
             self.write(now, app, out);
         }
+        let wakes = self.due_records().map(|(_, at)| at).fold(wakes, Time::min);
         self.wakes = self.unwritten.values().copied().fold(wakes, Time::min);
     }
 
@@ -378,7 +398,7 @@ impl Timers {
 
     /// Requests a write of this node's runs of an app's timers.
     fn write(&mut self, now: Time, app: AppName, out: &mut Vec<Output>) {
-        out.push(Output::Write(self.own_runs(&app)));
+        self.store(now, &app, out);
         self.unwritten.insert(app, now.plus(REWRITE_DELAY));
     }
 
@@ -387,7 +407,12 @@ impl Timers {
             let run = runs.get(&self.me)?;
             Some((id.name.clone(), run.clone()))
         });
-        TimerRuns { app: app.clone(), timers: own.collect(), sites: self.own_sites(app) }
+        TimerRuns {
+            app: app.clone(),
+            timers: own.collect(),
+            sites: self.own_sites(app),
+            revision: self.notes.revision(app),
+        }
     }
 }
 

@@ -31,6 +31,7 @@ use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::Roster;
 use wattle_mesh_core::routing::relay::from_relay;
 use wattle_mesh_core::time::Time;
+use wattle_mesh_core::timers::TimerNotes;
 use wattle_mesh_core::transfers::{TransferKey, TransferProgress};
 
 use super::artifact::{Artifact, ArtifactClaim, ArtifactExchange, WantedArtifact};
@@ -348,6 +349,13 @@ impl Mesh {
     /// Publishes the head of this node's audit log, so that other nodes can detect truncation.
     pub fn say_audit(&self, head: &Head) -> Result<(), SayError> {
         self.say(Topic::Audit, head)
+    }
+
+    /// Publishes the notes on this node's timers. It waits for a busy driver, since a successor must not miss them.
+    pub async fn say_timers(&self, notes: &TimerNotes) -> Result<(), SayError> {
+        let said = self.inner.publisher.sign(Topic::Timers, notes).map_err(SayError::too_long)?;
+        let command = Command::Publish(Box::new(said));
+        self.inner.commands.send(command).await.map_err(|_| SayError::Busy)
     }
 
     fn say<T: serde::Serialize>(&self, topic: Topic, statement: &T) -> Result<(), SayError> {

@@ -20,6 +20,7 @@ use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::ClosedSites;
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
 use wattle_mesh_core::statement::Backlog;
+use wattle_mesh_core::timers::TimerNotes;
 
 use super::statement::{About, Load, Runs};
 pub use nodes::NodeViews;
@@ -247,6 +248,8 @@ pub struct NodeView {
     pub last_contact: Option<UnixMillis>,
     /// The reported head of its audit log.
     pub audit: Option<Head>,
+    /// The notes on its timers, if it is in this cell.
+    pub timers: Option<TimerNotes>,
 }
 
 /// The way in which a node was discovered.

@@ -1,9 +1,10 @@
 //! Runs the timers of apps: drives the state machine that decides which node calls a component when
 //! (`wattle_mesh_core::timers`), makes the calls, and records the runs.
 
+mod notes;
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use tokio::task::{Id, JoinError, JoinSet};
@@ -20,8 +21,10 @@ use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
+use wattle_node_storage::state::Database;
 use wattle_runtime::{CallContext, TimerFiring};
 
+use self::notes::StoredNotes;
 pub(crate) use self::report::{LastRun, last_runs};
 use crate::calls::CallExecutor;
 use crate::outcomes::OutcomeSampler;
@@ -38,6 +41,7 @@ pub(crate) struct TimerHost {
     pub(crate) outcomes: Arc<OutcomeSampler>,
     pub(crate) executor: Arc<CallExecutor>,
     pub(crate) tracer: Tracer,
+    pub(crate) database: Database,
 }
 
 /// Runs timers until the node stops. It then starts no more runs, and returns when those in flight have ended, or at
@@ -45,6 +49,7 @@ pub(crate) struct TimerHost {
 pub(crate) async fn run(host: Arc<TimerHost>, mesh: Mesh, stop: CancellationToken) {
     let (mut view, mut records) = (mesh.watch_view(), mesh.watch_records());
     let mut driver = Driver::new(host, mesh);
+    driver.load_notes().await;
     // Reading the records takes longer the more there are, and thousands may change one after the other.
     let mut rests_until = Instant::now();
     let mut is_stopping = false;
@@ -68,7 +73,10 @@ pub(crate) async fn run(host: Arc<TimerHost>, mesh: Mesh, stop: CancellationToke
         let state = Arc::clone(&driver.host.state);
         tokio::select! {
             () = stop.cancelled() => return,
-            () = state.stopping().cancelled(), if !is_stopping => is_stopping = true,
+            () = state.stopping().cancelled(), if !is_stopping => {
+                is_stopping = true;
+                driver.record_notes().await;
+            }
             Some(ended) = driver.calls.join_next_with_id() => driver.ended(ended).await,
             changed = records.changed(), if !rests => {
                 if changed.is_err() {
@@ -100,6 +108,7 @@ struct Driver {
     labels: Labels,
     /// The members of the mesh on this side of any air gap, according to the records.
     members: BTreeSet<NodeId>,
+    notes: StoredNotes,
     calls: JoinSet<Result<(), CallError>>,
     firings: HashMap<Id, Firing>,
 }
@@ -108,6 +117,7 @@ impl Driver {
     fn new(host: Arc<TimerHost>, mesh: Mesh) -> Self {
         Self {
             timers: Timers::new(host.state.id()),
+            notes: StoredNotes::new(host.database.clone()),
             host,
             mesh,
             clock: WallClock::default(),
@@ -136,6 +146,7 @@ impl Driver {
         let (view, mut out) = (self.mesh.view(), Vec::new());
         let older = view.alive().filter(|node| node.reads < RELEASE_0_4);
         self.timers.handle_older_nodes(older.map(|node| node.id).collect());
+        self.read_notes(&view, &mut out).await;
         self.timers.advance(
             (self.host.state.now(), self.clock.now()),
             &self.members,
@@ -203,7 +214,8 @@ impl Driver {
     }
 
     async fn perform(&mut self, outputs: Vec<Output>) {
-        for output in outputs {
+        let mut outputs = VecDeque::from(outputs);
+        while let Some(output) = outputs.pop_front() {
             if let Output::Relieved { timer, .. } = &output {
                 self.host.outcomes.relieve(&timer.app, &Handler::Timer(timer.name.clone()));
             }
@@ -215,6 +227,7 @@ impl Driver {
                         tracing::warn!(%app, %error, "failed to record timer runs; trying again");
                     }
                 }
+                Output::Note(notes) => outputs.extend(self.store_own_notes(notes).await),
                 // A stopping node starts nothing. Another node takes over the runs that it has recorded as started.
                 Output::Fire(_) if self.host.state.stopping().is_cancelled() => {}
                 Output::Fire(firing) => {

@@ -74,6 +74,9 @@ impl Machine {
             MembershipChange::SignedStatement { node, topic } if topic == Topic::About.name() => {
                 self.hear_version(node, cx);
             }
+            MembershipChange::SignedStatement { node, topic } if topic == Topic::Timers.name() => {
+                self.hear_timer_notes(node, cx);
+            }
             MembershipChange::StatementRefused { named, why } => {
                 cx.happens(SimEvent::Fault(format!("a statement of {}: {why}", named.short())));
             }

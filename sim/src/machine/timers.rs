@@ -6,13 +6,16 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Handler, RecordKey, TimerRuns};
 use wattle_mesh_core::live_nodes::LiveNodes;
+use wattle_mesh_core::statement::Topic;
 use wattle_mesh_core::time::Time;
-use wattle_mesh_core::timers::{Firing, Output, Timers};
+use wattle_mesh_core::timers::{Firing, Output, TimerNotes, Timers};
 
-use super::{Cx, Machine, Wake};
+use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
+use crate::simulated_mesh::disk::Op;
 use crate::simulated_mesh::event::SimEvent;
 use crate::simulated_mesh::fabric::draw;
+use crate::simulated_mesh::observation::Observation;
 
 /// The timers of a node.
 #[derive(Debug)]
@@ -67,6 +70,44 @@ impl Machine {
         }
     }
 
+    /// Reads the notes on the disk, and publishes this node's own.
+    pub(super) fn load_timer_notes(&mut self, cx: &mut Cx<'_>) {
+        let TimerRunner { timers, pending, .. } = &mut self.timers;
+        timers.set_notes_are_read(self.settings.gossip && self.mixed.is_none());
+        let stored = cx.disk.timer_notes();
+        stored
+            .iter()
+            .for_each(|(node, notes)| timers.handle_notes(*node, notes.reports(), pending));
+        if let Some(own) = stored.get(&self.me) {
+            self.publish_timer_notes(own, cx);
+        }
+    }
+
+    /// Handles a new statement with the notes of `node`.
+    pub(super) fn hear_timer_notes(&mut self, node: NodeId, cx: &mut Cx<'_>) {
+        let said = self.node.statements(node).filter(|_| node != self.me);
+        let Some(notes) = said.and_then(|said| said.timers.clone()) else { return };
+        let TimerRunner { timers, pending, .. } = &mut self.timers;
+        timers.handle_notes(node, notes.reports(), pending);
+        cx.out.push(Effect::Write { ops: vec![Op::TimerNotes(node, notes)], then: Then::Nothing });
+        cx.wake(cx.now, Wake::Timers);
+    }
+
+    /// Continues once this node's notes are on disk.
+    pub(super) fn notes_written(&mut self, notes: &TimerNotes, cx: &mut Cx<'_>) {
+        self.publish_timer_notes(notes, cx);
+        notes.reports().into_iter().for_each(|runs| cx.observes(Observation::Timers(runs)));
+        let TimerRunner { timers, pending, .. } = &mut self.timers;
+        timers.handle_notes(self.me, notes.reports(), pending);
+        cx.wake(cx.now, Wake::Timers);
+    }
+
+    fn publish_timer_notes(&mut self, notes: &TimerNotes, cx: &mut Cx<'_>) {
+        if let Some(statement) = self.sign_statement(Topic::Timers.name(), notes, cx) {
+            self.node.handle_statement(cx.now, statement);
+        }
+    }
+
     /// Executes the timers' due actions.
     pub(super) fn step_timers(&mut self, cx: &mut Cx<'_>) {
         if self.timers.wakes <= cx.now {
@@ -100,6 +141,10 @@ impl Machine {
             Output::Write(report) => {
                 let (key, body) = report.to_record(self.me);
                 self.put_record(key, body, cx);
+            }
+            Output::Note(notes) => {
+                let ops = vec![Op::TimerNotes(self.me, notes.clone())];
+                cx.out.push(Effect::Write { ops, then: Then::Noted(notes) });
             }
             Output::Fire(firing) => {
                 if firing.attempt == 1 {

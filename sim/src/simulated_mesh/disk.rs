@@ -22,6 +22,7 @@ use wattle_mesh_core::outbox::{
 };
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::rollout::KeptVersions;
+use wattle_mesh_core::timers::{CellNotes, TimerNotes};
 use wattle_mesh_core::versions::Versions;
 
 use self::records::RecordDisk;
@@ -72,6 +73,8 @@ pub enum Op {
     LogEntry(String, Option<Vec<u8>>),
     /// A row of such a log is deleted.
     Prune(u64),
+    /// The notes of a node on its timers.
+    TimerNotes(NodeId, TimerNotes),
     /// The encoded directory of sites.
     Sites(Vec<u8>),
     /// A row about messages that cross an air gap.
@@ -97,6 +100,7 @@ pub struct DiskContents {
     next: u64,
     remembered: Vec<(NodeId, Vec<String>)>,
     said: u64,
+    timer_notes: CellNotes,
     sites: Vec<u8>,
     versions: Versions,
     app_versions: BTreeMap<AppName, KeptVersions>,
@@ -199,6 +203,11 @@ impl DiskContents {
     /// The records.
     pub fn records(&self) -> Vec<Stored> {
         self.records.read()
+    }
+
+    /// The notes on the timers of its cell.
+    pub fn timer_notes(&self) -> &CellNotes {
+        &self.timer_notes
     }
 
     /// Whether each record in `message` is durable.
@@ -324,6 +333,7 @@ impl DiskContents {
                 }
             }
             Op::Remember(nodes) => self.remembered = nodes,
+            Op::TimerNotes(node, notes) => _ = self.timer_notes.insert(node, notes),
             Op::Said(number) => self.said = number,
             Op::Versions(versions) => self.versions = versions,
             Op::AppVersions(app, kept) => _ = self.app_versions.insert(app, *kept),

@@ -111,8 +111,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             return;
         }
         statements.truncate(MAX_PUSHED);
-        statements
-            .retain(|one| one.node != self.config.id && Topic::gossiped(&one.topic).is_some());
+        statements.retain(|one| one.node != self.config.id && Topic::pushed(&one.topic).is_some());
         for statement in statements.iter().filter(|statement| statement.node == from) {
             // The peer was restored from a backup, and has to renumber its statement.
             if let Some(held) = self.membership.superseding(statement).cloned() {
@@ -130,6 +129,18 @@ impl<C: Copy + Ord> MeshNode<C> {
             Topic::GOSSIPED.iter().filter_map(|topic| own.signed_statement(topic.name()));
         let statements = statements.cloned().collect();
         self.send(peer, Control::Statements(statements));
+        self.exchange_with(peer);
+    }
+
+    /// Repairs what pushes to `peer` have missed. chitchat does not carry the notes on timers, so those go beside it.
+    fn exchange_with(&mut self, peer: NodeId) {
+        let others = self.membership.nodes().filter(|node| node.id() != peer);
+        let near = others.filter(|node| node.id() == self.config.id || self.is_near(node.id()));
+        let notes = near.filter_map(|node| node.signed_statement(Topic::Timers.name()));
+        let notes: Vec<SignedStatement> = notes.cloned().collect();
+        for chunk in notes.chunks(MAX_PUSHED) {
+            self.send(peer, Control::Statements(chunk.to_vec()));
+        }
         self.out.push_back(Output::Gossip(peer));
     }
 
@@ -141,7 +152,7 @@ impl<C: Copy + Ord> MeshNode<C> {
                 gossip.is_stirred |= self.cells.is_near(*node);
             }
             MembershipChange::SignedStatement { node, topic } => {
-                let Some(topic) = Topic::gossiped(topic) else { return };
+                let Some(topic) = Topic::pushed(topic) else { return };
                 gossip.news.insert((*node, topic));
                 gossip.is_stirred |= topic == Topic::Reach
                     && self.membership.node(*node).is_some_and(MemberState::has_reported_change);
@@ -242,7 +253,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             if is_busy || !peers.is_empty() { begun.plus(pause) } else { Time::NEVER };
         let bytes = (up.len() + 1) * DIGEST_BYTES_PER_NODE;
         peers.retain(|_| gossip.exchanges.begin(now, bytes));
-        self.out.extend(peers.into_iter().map(Output::Gossip));
+        peers.into_iter().for_each(|peer| self.exchange_with(peer));
     }
 
     fn push_news(&mut self, now: Time, gossip: &mut Gossip) {
@@ -270,10 +281,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         }
     }
 
-    /// Removes the next statement to push. This node's own come first.
+    /// Removes the next statement to push. This node's own come first, and notes on timers last, since they may never cease.
     fn next_news(&self, gossip: &mut Gossip) -> Option<(NodeId, Topic)> {
-        let mut own = Topic::GOSSIPED.into_iter().map(|topic| (self.config.id, topic));
-        own.find_map(|news| gossip.news.take(&news)).or_else(|| gossip.news.pop_first())
+        let own = Topic::GOSSIPED.into_iter().map(|topic| (self.config.id, topic));
+        let others = gossip.news.iter().copied().filter(|(_, topic)| *topic != Topic::Timers);
+        let first = own.filter(|news| gossip.news.contains(news)).chain(others).next();
+        first.and_then(|news| gossip.news.take(&news)).or_else(|| gossip.news.pop_first())
     }
 
     /// Whether this node forwards the statements of `author` to `peer`. Of the nodes that are connected to both, the one

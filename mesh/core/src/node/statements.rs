@@ -5,6 +5,7 @@ use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::wire::{RELEASE_0_3, VERSION};
 
 use crate::statement::{AboutStatement, Load, Runs, Topic};
+use crate::timers::TimerNotes;
 use crate::versions;
 
 /// A node's statements about itself. Each has its default value until a readable one arrives.
@@ -18,6 +19,8 @@ pub struct Statements {
     pub load: Option<Box<Load>>,
     /// The head of its audit log.
     pub audit: Option<Box<Head>>,
+    /// The notes on its timers.
+    pub timers: Option<TimerNotes>,
 }
 
 impl Statements {
@@ -43,6 +46,7 @@ impl Statements {
             topic if topic == Topic::Audit.name() => {
                 self.audit = statement.decode().ok().map(Box::new);
             }
+            topic if topic == Topic::Timers.name() => self.timers = statement.decode().ok(),
             _ => {}
         }
     }

@@ -7,6 +7,8 @@ use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::record::{TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
 
+use super::TimerNotes;
+
 /// Names a timer in the mesh. Written `app/timer`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerId {
@@ -35,6 +37,9 @@ pub enum Output {
     /// Write this node's runs into the records. Once they are on disk, pass them to
     /// [`Timers::handle_runs`](super::Timers::handle_runs).
     Write(TimerRuns),
+    /// Store these as this node's notes. Once they are on disk, publish them as its statement, and pass them to
+    /// [`Timers::handle_notes`](super::Timers::handle_notes).
+    Note(TimerNotes),
     /// Call the component, and report that with [`Timers::handle_ended`](super::Timers::handle_ended).
     Fire(Firing),
     /// Report that the component has failed.

@@ -12,8 +12,8 @@ use super::{Output, TimerId, Timers, firing, is_from_wrong_clock};
 use crate::time::Time;
 
 impl Timers {
-    /// Handles a node's recorded runs. If they are this node's own, they are now on its disk.
-    pub fn handle_runs(&mut self, by: NodeId, report: &TimerRuns, out: &mut Vec<Output>) {
+    /// Handles a node's newest report, from its record or its notes.
+    pub(super) fn handle_report(&mut self, by: NodeId, report: &TimerRuns, out: &mut Vec<Output>) {
         self.record_sites(by, report);
         for (name, run) in &report.timers {
             let id = TimerId { app: report.app.clone(), name: name.clone() };

@@ -46,6 +46,8 @@ struct Machine {
     timers: Option<Timers>,
     started: u64,
     disk: BTreeMap<usize, (u64, TimerRuns)>,
+    /// The notes on its disk, each with a number that grows.
+    notes: BTreeMap<usize, (u64, TimerNotes)>,
     /// The nodes that it sees alive. `notices` holds the times at which that changes.
     sees: Vec<bool>,
     notices: Vec<Option<u64>>,
@@ -58,6 +60,8 @@ struct World {
     machines: Vec<Machine>,
     /// The side of a network partition that each node is on.
     sides: Vec<bool>,
+    /// Whether the timers are those of one site, whose nodes read notes.
+    has_notes: bool,
     fails: bool,
     /// The only node on which calls succeed, if there is one.
     cable: Option<usize>,
@@ -69,10 +73,15 @@ struct World {
 
 impl World {
     fn new(count: usize, seed: u64) -> Self {
+        Self::with_notes(count, seed, false)
+    }
+
+    fn with_notes(count: usize, seed: u64, has_notes: bool) -> Self {
         let machine = |number| Machine {
             timers: None,
             started: 0,
             disk: BTreeMap::new(),
+            notes: BTreeMap::new(),
             sees: (0..count).map(|other| other == number).collect(),
             notices: vec![None; count],
             ends: Vec::new(),
@@ -82,6 +91,7 @@ impl World {
             now: 0,
             machines: (0..count).map(machine).collect(),
             sides: vec![false; count],
+            has_notes,
             fails: false,
             cable: None,
             offset: 0,
@@ -101,6 +111,14 @@ impl World {
         timers.handle_apps([(&app(), UnixMillis(BEGINNING))], &mut out);
         assert!(out.is_empty(), "{out:?}");
         let machine = &mut self.machines[number];
+        if self.has_notes {
+            let id = |timer: TimerSpec| TimerId { app: app().name, name: timer.name };
+            timers.handle_confined(app().timers.into_iter().map(id).collect());
+            timers.set_notes_are_read(true);
+        }
+        for (by, (_, notes)) in &machine.notes {
+            timers.handle_notes(id(*by), notes.reports(), &mut out);
+        }
         for (by, (_, report)) in &machine.disk {
             timers.handle_runs(id(*by), report, &mut out);
         }
@@ -153,6 +171,12 @@ impl World {
                 if !self.is_linked(from, to) {
                     continue;
                 }
+                // Only a node's own notes travel, and they may overtake its record.
+                let [theirs, ours] =
+                    [from, to].map(|number| self.machines[number].notes.get(&from));
+                if let Some(notes) = theirs.filter(|_| theirs != ours).cloned() {
+                    self.store_notes(to, from, notes);
+                }
                 let [theirs, ours] = [from, to].map(|number| &self.machines[number].disk);
                 let is_news = |(by, (version, _)): &(&usize, &(u64, TimerRuns))| {
                     ours.get(*by).is_none_or(|(known, _)| known < version)
@@ -171,6 +195,21 @@ impl World {
         machine.disk.insert(by, (version, report.clone()));
         machine.timers.as_mut().unwrap().handle_runs(id(by), &report, &mut out);
         self.perform(number, out);
+    }
+
+    fn store_notes(&mut self, number: usize, by: usize, notes: (u64, TimerNotes)) {
+        let mut out = Vec::new();
+        let machine = &mut self.machines[number];
+        machine.timers.as_mut().unwrap().handle_notes(id(by), notes.1.reports(), &mut out);
+        machine.notes.insert(by, notes);
+        self.perform(number, out);
+    }
+
+    /// The number of records that have been written, and the newest run in them.
+    fn recorded(&self) -> (u64, TimerRun) {
+        let own = self.machines.iter().enumerate().filter_map(|(at, it)| it.disk.get(&at));
+        let runs = own.clone().flat_map(|(_, report)| report.timers.values());
+        (own.map(|(version, _)| version).sum(), runs.max_by_key(|it| it.planned).unwrap().clone())
     }
 
     fn step(&mut self, number: usize) {
@@ -198,6 +237,7 @@ impl World {
                     let version = self.machines[number].disk.get(&number).map_or(0, |(v, _)| *v);
                     self.store(number, number, version + 1, report);
                 }
+                Output::Note(notes) => self.store_notes(number, number, (self.now, notes)),
                 Output::Fire(firing) => {
                     let takes = self.rng.random_range(0..5000);
                     self.ran.push((number, firing.clone()));
@@ -224,11 +264,11 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn each_occurrence_runs_once_while_nodes_are_connected(count in 1..7usize, seed in any::<u64>()) {
-        let mut world = World::new(count, seed);
+    fn each_occurrence_runs_once_while_nodes_are_connected(count in 1..7usize, seed in any::<u64>(), has_notes: bool) {
+        let mut world = World::with_notes(count, seed, has_notes);
         world.run(300_000);
         for timer in ["each-side", "majority"] {
             let counts = world.counts(timer, EVERY, 270_000);
@@ -239,9 +279,9 @@ proptest! {
 
     #[test]
     fn at_least_once_and_at_most_once_timers_keep_their_guarantees_under_any_fault(
-        count in 2..7usize, seed in any::<u64>(),
+        count in 2..7usize, seed in any::<u64>(), has_notes: bool,
     ) {
-        let mut world = World::new(count, seed);
+        let mut world = World::with_notes(count, seed, has_notes);
         for _ in 0..5 {
             let quiet = world.rng.random_range(40_000..90_000);
             world.run(quiet);
@@ -387,6 +427,7 @@ fn an_interrupted_run_blocks_no_other() {
         app: "shop".parse().unwrap(),
         timers: [(name.clone(), run)].into(),
         sites: Default::default(),
+        revision: 0,
     };
     // This node wrote that before its restart.
     timers.handle_runs(id(1), &report, &mut out);
@@ -449,4 +490,58 @@ fn no_deadline_remains_after_the_last_timer_is_removed() {
     assert_ne!(timers.next_deadline(), Time::NEVER);
     timers.handle_apps([], &mut Vec::new());
     assert_eq!(timers.next_deadline(), Time::NEVER);
+}
+
+#[test]
+fn the_frequent_runs_of_a_site_are_recorded_four_times_an_hour_and_its_failure_at_once() {
+    let mut world = World::with_notes(1, 1, true);
+    world.run(10 * EVERY);
+    let (before, _) = world.recorded();
+    world.run(3_600_000);
+    let (after, run) = world.recorded();
+    assert!((3..=5).contains(&(after - before)), "{before} {after}");
+    assert!(run.planned.plus(RECORD_INTERVAL).0 + EVERY >= world.wall().0, "{run:?}");
+    assert!(world.counts("majority", EVERY, world.now - EVERY).iter().all(|count| *count == 1));
+
+    world.fails = true;
+    world.run(3 * EVERY);
+    let failed = world.machines[0].disk[&0].1.timers.values().filter(|run| run.failed > 0);
+    assert!(failed.count() > 0);
+    world.run(3_600_000);
+    assert!(world.recorded().0 - after <= 7, "{:?}", world.recorded());
+}
+
+#[test]
+fn after_a_power_cut_of_a_site_the_node_that_returns_knows_the_runs_of_the_other() {
+    for returning in 0..2 {
+        let mut world = World::with_notes(2, 1, true);
+        world.run(20 * EVERY + 10_000);
+        let last = world.wall().0 - 10_000;
+        assert!(world.recorded().1.planned.0 < last, "only notes have the last run");
+
+        (0..2).for_each(|number| world.crash(number));
+        // With the clock set back, the last run is still the latest when the node has given up on the other.
+        world.offset = -30_000;
+        world.start(returning);
+        world.run(45_000);
+        let ran = world.ran.iter().filter(|(_, firing)| firing.planned.0 == last);
+        assert_eq!(ran.count(), 2, "once for each timer");
+    }
+}
+
+#[test]
+fn the_notes_are_recorded_before_a_stop_and_when_an_older_node_appears() {
+    let changes: [fn(&mut Timers, &mut Vec<Output>); 2] = [
+        |timers, out| timers.record_notes(Time::ZERO, out),
+        |timers, _| timers.set_notes_are_read(false),
+    ];
+    for change in changes {
+        let mut world = World::with_notes(1, 1, true);
+        world.run(20 * EVERY + 10_000);
+        let mut out = Vec::new();
+        change(world.machines[0].timers.as_mut().unwrap(), &mut out);
+        world.perform(0, out);
+        world.run(TICK);
+        assert_eq!(world.recorded().1.planned.0, BEGINNING + 20 * EVERY);
+    }
 }

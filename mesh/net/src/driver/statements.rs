@@ -19,7 +19,9 @@ impl Driver {
         }
         let now = self.now();
         self.machine.handle_statement(now, said.statement.clone());
-        if self.says.try_send(GossipCommand::SignedStatement(said)).is_err() {
+        if Topic::GOSSIPED.contains(&said.topic)
+            && self.says.try_send(GossipCommand::SignedStatement(said)).is_err()
+        {
             // The statement is published again at its next change.
             tracing::warn!("gossip is busy; only connected nodes get this statement");
         }
@@ -39,7 +41,7 @@ impl Driver {
         if self.duplicates.contains(self.node) {
             return;
         }
-        let topic = Topic::gossiped(&returned.topic);
+        let topic = Topic::pushed(&returned.topic);
         let current = self.machine.membership().superseded_by(returned);
         if let (Some(topic), Some(current)) = (topic, current)
             && let Some(renumbered) = self.publisher.renumber(topic, current, returned)

@@ -229,6 +229,7 @@ impl Driver {
             conditions: Conditions::default(),
             last_contact: machine.last_contact(id),
             audit: said.and_then(|said| said.audit.as_deref().cloned()),
+            timers: said.and_then(|said| said.timers.clone()),
         }
     }
 

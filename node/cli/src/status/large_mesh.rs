@@ -107,6 +107,7 @@ fn node(cell: &str, number: u8, sees: &Arc<ReachReport>) -> NodeView {
         failing_handlers: Default::default(),
         last_contact: is_lost.then_some(UnixMillis(LAST_CONTACT)),
         audit: None,
+        timers: None,
     }
 }
 

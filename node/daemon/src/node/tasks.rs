@@ -153,6 +153,7 @@ impl Node {
             outcomes,
             executor: self.executor.clone(),
             tracer: self.tracer.clone(),
+            database: self.database.clone(),
         };
         tasks.spawn(timers::run(Arc::new(host), mesh.clone(), stop.clone()))
     }

@@ -296,6 +296,7 @@ mod tests {
             runs: Runs { failing: [(id.clone(), failure)].into(), ..Runs::default() },
             load: Load::default(),
             audit: None,
+            timers: None,
         };
         let view = View { nodes: [(node.id, node)].into(), ..View::default() };
         let told: Vec<String> = failing(&view, &before, &id, false).into_values().collect();

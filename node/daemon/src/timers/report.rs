@@ -18,6 +18,7 @@ pub(crate) struct LastRun {
 pub(crate) fn last_runs(mesh: &Mesh) -> BTreeMap<TimerId, LastRun> {
     let records = mesh.records();
     let rights = mesh.rights();
+    let view = mesh.view();
     let mut last: BTreeMap<TimerId, LastRun> = BTreeMap::new();
     let now = WallClock::default().now();
     // One site's success must not hide another's failure.
@@ -26,6 +27,10 @@ pub(crate) fn last_runs(mesh: &Mesh) -> BTreeMap<TimerId, LastRun> {
     };
     for record in records.iter() {
         let Some(mut runs) = TimerRuns::of(record) else { continue };
+        if let Some(notes) = view.node(record.version.writer).and_then(|node| node.timers.as_ref())
+        {
+            runs = notes.continuing(runs);
+        }
         let declared = records.get(&RecordKey::App(runs.app.clone())).and_then(Record::app);
         rights.confine_runs(record.version.writer, &mut runs, declared);
 
@@ -75,7 +80,7 @@ pub(super) fn log(output: &Output) {
         Output::Unknown { timer, why } => {
             tracing::warn!(%timer, why, "this node can't run a timer; update the node");
         }
-        Output::Write(_) | Output::Fire(_) => {}
+        Output::Write(_) | Output::Note(_) | Output::Fire(_) => {}
     }
 }
 

@@ -3,7 +3,7 @@ use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::wire::RELEASE_0_3;
 
 use super::*;
-use crate::statement::{About, AboutStatement};
+use crate::statement::{About, AboutStatement, Topic};
 use crate::versions::Versions;
 
 const ROUND: Duration = Duration::from_millis(500);
@@ -53,4 +53,21 @@ fn a_peer_that_pushes_an_outdated_statement_gets_the_later_one_back() {
     let returned = Control::Goodbye(Box::new(later));
     let is_returned = |output: &Output<u64>| matches!(output, Output::Send { message, .. } if *message == returned);
     assert!(outputs(&mut node).iter().any(is_returned));
+}
+
+#[test]
+fn each_exchange_repeats_the_notes_on_timers() {
+    let ((mut node, key, peer), mut rng) = (pair(), SmallRng::seed_from_u64(1));
+    node.handle_pushed(Time::ZERO, peer, vec![about(&key, 1, "0.3.0")], &mut rng);
+    let author = SigningKey::from_seed([3; 32]).unwrap();
+    let notes = crate::timers::TimerNotes::default();
+    let notes = SignedStatement::sign(&author, Topic::Timers.name(), 1, &notes).unwrap();
+    node.handle_pushed(Time::ZERO, peer, vec![notes.clone()], &mut rng);
+    node.check_gossip(Time::ZERO, &mut rng);
+    outputs(&mut node);
+
+    node.check_gossip(Time::ZERO.plus(ROUND), &mut rng);
+    let repeated = Control::Statements(vec![notes]);
+    let is_repeated = |output: &Output<u64>| matches!(output, Output::Send { to, message } if *to == peer && *message == repeated);
+    assert!(outputs(&mut node).iter().any(is_repeated));
 }
