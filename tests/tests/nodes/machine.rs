@@ -108,6 +108,17 @@ impl Machine {
         .await;
     }
 
+    /// Freezes the node.
+    pub(super) fn pause(&self) {
+        kill_process(self.node.unwrap(), Signal::STOP).unwrap();
+    }
+
+    /// The bytes that the node has sent to its disk, as the kernel counts them.
+    pub(super) fn written_bytes(&self) -> u64 {
+        let counts = fs::read_to_string(format!("/proc/{}/io", self.node.unwrap())).unwrap();
+        counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
+    }
+
     /// Sends a request to the guest `till` through the gateway of this machine.
     pub(super) async fn get(&self, app: &str, path: &str) -> Response {
         let (status, body) = self.request("GET", app, path).await;

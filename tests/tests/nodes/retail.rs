@@ -52,7 +52,7 @@ impl Office {
     }
 
     /// Invites the machine `till` into the shop `cell`, and starts it.
-    async fn join_till(&self, till: Machine, cell: &str) -> Machine {
+    pub(crate) async fn join_till(&self, till: Machine, cell: &str) -> Machine {
         self.invite(till, &["--labels", &format!("cell={cell},role=till")], &[]).await
     }
 
@@ -70,7 +70,7 @@ impl Office {
     }
 
     /// Runs `wattle invite` here, and `wattle up` on a new machine, each with its flags.
-    async fn invite(&self, mut till: Machine, invite: &[&str], up: &[&str]) -> Machine {
+    pub(crate) async fn invite(&self, mut till: Machine, invite: &[&str], up: &[&str]) -> Machine {
         let office = self.machine.place.join_address();
         let invitation =
             self.machine.run(&[&["invite", "--join", &office], invite].concat()).await.ok();
@@ -147,7 +147,7 @@ async fn node_named(asked: &Machine, name: &str) -> Value {
 }
 
 /// Waits until `till` knows `voters` reachable voters of its shop's database and a leader. Returns whether it leads.
-async fn leads(till: &Machine, voters: usize) -> bool {
+pub(crate) async fn leads(till: &Machine, voters: usize) -> bool {
     let id = node_named(till, till.name).await["id"].clone();
     eventually(&format!("{} knows {voters} voters", till.name), PATIENCE, async || {
         let listed = till.wattle(&["store", "ls", "--cell", "south", "--json"]).await;

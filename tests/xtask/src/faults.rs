@@ -19,7 +19,10 @@ pub(crate) struct Options {
     /// Only the schedules of administration, with one seed or a range of them
     #[arg(long, value_name = "FIRST-LAST", conflicts_with = "seeds")]
     schedules: Option<String>,
-    /// Number of seeds that run at the same time. Default: 5 for faults, and 6 for schedules
+    /// Only the power cuts in a selling shop, with one seed or a range of them. Each has 20 cuts
+    #[arg(long, value_name = "FIRST-LAST", conflicts_with_all = ["seeds", "schedules"])]
+    power_cuts: Option<String>,
+    /// Number of seeds that run at the same time. Default: 5 for faults, 6 for schedules, and 2 for power cuts
     #[arg(long)]
     jobs: Option<u16>,
     /// Test this binary instead of building an optimised one
@@ -27,7 +30,7 @@ pub(crate) struct Options {
     binary: Option<PathBuf>,
 }
 
-/// Runs the random faults, the planted ones, and the schedules of administration.
+/// Runs the random faults, the planted ones, the schedules of administration, and the power cuts.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let binary = options.binary.as_deref();
     let faults =
@@ -36,10 +39,13 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         seeded::run("store_administration::", seeds, options.jobs.unwrap_or(6), binary)
     };
 
-    match (options.seeds.as_deref(), options.schedules.as_deref()) {
-        (Some(seeds), _) => faults(seeds),
-        (_, Some(seeds)) => schedules(seeds),
-        // Both run, even if the first fails.
-        (None, None) => faults(SEEDS).and(schedules(SCHEDULES)),
+    let cuts = |seeds: &str| seeded::run("power_cuts::", seeds, options.jobs.unwrap_or(2), binary);
+
+    match (&options.seeds, &options.schedules, &options.power_cuts) {
+        (Some(seeds), ..) => faults(seeds),
+        (_, Some(seeds), _) => schedules(seeds),
+        (.., Some(seeds)) => cuts(seeds),
+        // All run, even if one fails.
+        (None, None, None) => faults(SEEDS).and(schedules(SCHEDULES)).and(cuts(SEEDS)),
     }
 }

@@ -1,0 +1,150 @@
+//! The bytes that a working shop of the example `retail` puts on its line and on its disks.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
+use wattle_tests::clock::Clock;
+use wattle_tests::network::Network;
+use wattle_tests::requirement::networks;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+
+use crate::machine::Machine;
+use crate::retail::{Office, leads, succeeds};
+
+/// A component that runs every second in each shop, and uses only a store of that shop.
+const POLLER: &str = r#"
+[component.poller]
+wasm = "build/office.wasm"
+on = { role = "till" }
+per = "cell"
+uses = ["notes"]
+
+[provider.notes]
+contract = "wattle:sql"
+migrations = "office/sql"
+on = { role = "till" }
+per = "cell"
+
+[[link]]
+from = "poller"
+contract = "wattle:sql"
+name = "catalogue"
+to = "catalogue"
+
+[[timer]]
+component = "poller"
+every = "1s"
+"#;
+
+/// An office, and a metered shop with two tills.
+struct Chain {
+    tills: [Machine; 2],
+    office: Office,
+    network: Network,
+    _folder: TempDir,
+}
+
+impl Chain {
+    /// Starts the example, with `more` in its manifest.
+    async fn start(more: &str) -> Self {
+        let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+        let mut network = Network::new();
+        network.lay_link();
+        let office = Office::start(folder.path(), network.place()).await;
+        let mut till = async |name| {
+            let till = Machine::new(folder.path(), name, "office", network.place_behind_link());
+            office.invite(till, &["--labels", "cell=south,role=till"], &["--metered"]).await
+        };
+        let tills = [till("south-1").await, till("south-2").await];
+
+        let manifest = folder.path().join("retail/app.toml");
+        fs::write(&manifest, fs::read_to_string(&manifest).unwrap() + more).unwrap();
+        office.deploy("19").await.ok();
+        succeeds(&office.machine, "POST", "/office/price/tea/200").await;
+        for till in &tills {
+            succeeds(till, "POST", "/sell/tea").await;
+        }
+        leads(&tills[0], 3).await;
+        Self { tills, office, network, _folder: folder }
+    }
+
+    /// The bytes so far: on the line, and on the disks of the tills and of the office.
+    fn cost(&self) -> [u64; 4] {
+        let [one, other] = self.tills.each_ref().map(Machine::written_bytes);
+        [self.network.link_bytes(), one, other, self.office.machine.written_bytes()]
+    }
+
+    fn cost_since(&self, before: [u64; 4]) -> [u64; 4] {
+        let now = self.cost();
+        std::array::from_fn(|at| now[at] - before[at])
+    }
+}
+
+#[tokio::test]
+async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
+    const SALES: u64 = 12;
+    let test = "a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till";
+    if !networks(test) || !Clock::is_available(test) {
+        return;
+    }
+    let chain = Chain::start("").await;
+
+    // The first period still has the traffic of the shop's opening. Each is longer than the delay of a flush.
+    eventually("the sales are cheap", 3 * PATIENCE, async || {
+        let before = chain.cost();
+        for till in chain.tills.iter().cycle().take(SALES as usize) {
+            succeeds(till, "POST", "/sell/tea").await;
+            sleep(Duration::from_millis(1500)).await;
+        }
+        let [line, one, other, _] = chain.cost_since(before).map(|bytes| bytes / SALES);
+        println!("a sale: {line} bytes on the line, {one} and {other} on the tills");
+        holds(line <= 3000 && one.max(other) <= 48 << 10, [line, one, other])
+    })
+    .await;
+
+    eventually("the books equal the receipts", PATIENCE, async || {
+        let receipts = succeeds(&chain.tills[0], "GET", "/").await;
+        let books = succeeds(&chain.office.machine, "GET", "/office").await;
+        holds(books == receipts, format!("{books} against {receipts}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_timer_that_runs_every_second_in_a_shop_costs_its_line_under_5_mb_a_day() {
+    let test = "a_timer_that_runs_every_second_in_a_shop_costs_its_line_under_5_mb_a_day";
+    if !networks(test) || !Clock::is_available(test) {
+        return;
+    }
+    let chain = Chain::start(POLLER).await;
+    // The planned time of the last run, in milliseconds.
+    let last_run = async |machine: &Machine| {
+        let listed: Value = machine.wattle(&["app", "ls", "--json"]).await.json();
+        let mut timers = listed["apps"][0]["timers"].as_array()?.iter();
+        timers.find(|timer| timer["component"] == "chain/poller")?["last"]["planned"].as_u64()
+    };
+    let started = async || last_run(&chain.tills[0]).await.ok_or_else(|| "no run".to_owned());
+    eventually("the timer runs", PATIENCE, started).await;
+
+    // The history and the copies of a new shop ask for changes more often at first.
+    eventually("the timer is cheap", 10 * PATIENCE, async || {
+        let first = last_run(&chain.tills[0]).await.unwrap();
+        let (before, begun) = (chain.cost(), Instant::now());
+        sleep(Duration::from_secs(25)).await;
+        let per_day = |bytes| bytes * 86_400 / begun.elapsed().as_secs() / 1_000_000;
+        let [line, one, other, office] = chain.cost_since(before).map(per_day);
+        println!(
+            "MB a day: {line} on the line, {one} and {other} on the tills, {office} at the office"
+        );
+        for till in &chain.tills {
+            holds(last_run(till).await > Some(first + 20_000), "the runs have paused")?;
+        }
+        holds(line < 5 && office < 50 && one.max(other) < 2500, [line, one, other, office])
+    })
+    .await;
+
+    assert!(last_run(&chain.office.machine).await.is_some());
+}
