@@ -116,6 +116,8 @@ struct Disk {
     barrier: u64,
     /// The commit index in the last write.
     commit: u64,
+    /// The write that has recorded the last flush.
+    flush: u64,
     /// Pairs of a write and the number of Raft's `Ready`.
     readies: VecDeque<(u64, u64)>,
     held: Vec<(u64, NodeId, Message)>,

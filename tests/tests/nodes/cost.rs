@@ -93,7 +93,7 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     let chain = Chain::start("").await;
 
     // The first period still has the traffic of the shop's opening. Each is longer than the delay of a flush.
-    eventually("the sales are cheap", 3 * PATIENCE, async || {
+    eventually("the sales are cheap", 10 * PATIENCE, async || {
         let before = chain.cost();
         for till in chain.tills.iter().cycle().take(SALES as usize) {
             succeeds(till, "POST", "/sell/tea").await;

@@ -35,8 +35,8 @@ pub(super) struct Batching {
     direct_until: Time,
     /// The commit index with which the tiebreaker was told that the store is idle, if it has heard nothing since.
     slept_at: Option<u64>,
-    /// Whether it was sent entries since its last heartbeat was due.
-    has_appended: bool,
+    /// The tiebreaker that was last sent entries, unless a heartbeat for it was due since. One may be replacing another.
+    appended_to: Option<u64>,
 }
 
 /// One period of batches.
@@ -86,12 +86,14 @@ impl Batching {
 
     /// Whether one of Raft's messages to a tiebreaker is to be sent. Entries stand in for a heartbeat that confirms no read.
     pub(super) fn admits(&mut self, message: &Message) -> bool {
-        self.has_appended |=
-            message.msg_type == MessageType::MsgAppend && !message.entries.is_empty();
+        if message.msg_type == MessageType::MsgAppend && !message.entries.is_empty() {
+            self.appended_to = Some(message.to);
+        }
         if message.msg_type != MessageType::MsgHeartbeat {
             return true;
         }
-        let is_replaced = message.context.is_empty() && std::mem::take(&mut self.has_appended);
+        let is_replaced = message.context.is_empty()
+            && self.appended_to.take_if(|to| *to == message.to).is_some();
         !is_replaced && !self.is_for(message.to)
     }
 
@@ -224,7 +226,7 @@ impl Replica {
         // Raft keeps the limit for later terms.
         self.raft.raft.adjust_max_inflight_msgs(to.id, MAX_IN_FLIGHT);
         if self.is_leader() && !self.timing.is_asleep() {
-            self.batching.has_appended = false;
+            self.batching.appended_to = None;
             self.raft.ping();
             self.send_waiting_entries(to.id);
             self.listen_anew();

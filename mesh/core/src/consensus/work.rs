@@ -20,7 +20,9 @@ const FLUSH_BYTES: usize = 8 << 20;
 
 /// The delay for data that was not flushed since it was opened or copied, and of a flush that has to wait for a write.
 const SHORT_FLUSH_DELAY: Duration = Duration::from_millis(500);
-const STOPPING_FLUSH_DELAY: Duration = Duration::from_millis(50);
+
+/// The delay while the node stops, or somebody waits for the flush.
+const HURRIED_FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// The pause after failed work.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -122,6 +124,8 @@ pub(super) struct Data {
     /// Whether it was flushed whole since it was opened or cleared.
     has_flushed: bool,
     is_stopping: bool,
+    /// The index for whose flush somebody waits.
+    hurried_until: Option<u64>,
     unflushed_bytes: usize,
     flush_at: Option<Time>,
     retry_at: Option<Time>,
@@ -199,8 +203,8 @@ impl Data {
 
     fn note_unflushed(&mut self, now: Time, bytes: usize) {
         self.unflushed_bytes += bytes;
-        let delay = match (self.is_stopping, self.has_flushed) {
-            (true, _) => STOPPING_FLUSH_DELAY,
+        let delay = match (self.is_stopping || self.hurried_until.is_some(), self.has_flushed) {
+            (true, _) => HURRIED_FLUSH_DELAY,
             (false, true) => FLUSH_DELAY,
             (false, false) => SHORT_FLUSH_DELAY,
         };
@@ -223,15 +227,17 @@ impl Replica {
         last.map_or(self.meta.last_effect, |entry| entry.index)
     }
 
-    /// Brings a planned flush forward. It is complete once [`Self::has_flushed`] the result.
+    /// Flushes all that is committed soon. That is complete once [`Self::has_flushed`] the result.
     pub fn hurry_flush(&mut self, now: Time) -> u64 {
         self.data.flush_at = self.data.flush_at.map(|_| now);
-        self.data.applied
+        self.data.hurried_until = Some(self.committed).filter(|index| *index > self.meta.applied);
+        self.committed
     }
 
     /// Whether the log on disk knows that the data has all effects up to `index`, or is no member's.
     pub fn has_flushed(&self, index: u64) -> bool {
-        self.meta.standing != Standing::Member || self.meta.applied >= index && self.is_saved()
+        self.meta.standing != Standing::Member
+            || self.meta.applied >= index && self.disk.written >= self.disk.flush
     }
 
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
@@ -390,7 +396,9 @@ impl Replica {
                 self.raft.mut_store().compact(&mut self.meta, self.floor, max_bytes);
                 if before != (self.meta.applied, self.log().base()) {
                     self.write(&[]);
+                    self.disk.flush = self.disk.issued;
                 }
+                self.data.hurried_until.take_if(|index| *index <= self.data.applied);
                 if let Some(why) = self.data.mismatch.take() {
                     self.object(now);
                     self.data.problem = Some(why);
