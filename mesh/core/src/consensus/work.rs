@@ -18,10 +18,10 @@ const BATCH_ENTRIES: usize = 4096;
 const FLUSH_DELAY: Duration = Duration::from_secs(15);
 const FLUSH_BYTES: usize = 8 << 20;
 
-/// The delay for data that was not flushed since it was opened or copied, and of a flush that has to wait for a write.
+/// The delay for data that was not flushed since it was opened or copied.
 const SHORT_FLUSH_DELAY: Duration = Duration::from_millis(500);
 
-/// The delay while the node stops, or somebody waits for the flush.
+/// The delay while the node stops, or somebody waits for the flush, and of a flush that has to wait for a write.
 const HURRIED_FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// The pause after failed work.
@@ -417,7 +417,7 @@ impl Replica {
         }
         if self.disk.written < self.disk.barrier {
             // The end of the write brings the next poll.
-            self.data.flush_at = self.data.flush_at.map(|at| at.max(now.plus(SHORT_FLUSH_DELAY)));
+            self.data.flush_at = self.data.flush_at.map(|at| at.max(now.plus(HURRIED_FLUSH_DELAY)));
         } else if let Some((job, work)) = self.next_work(now) {
             self.data.has_applied = matches!(job, Job::Apply { .. });
             self.data.has_caught_up &= !matches!(job, Job::Open | Job::Clear);
