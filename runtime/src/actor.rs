@@ -107,7 +107,7 @@ impl Actor {
         let exports = Exports::of(&component);
         let handler = Handler::of(&exports, &instances).map_err(failed)?;
         let spin_routes = SpinRoutes::of(&shared.config);
-        let instances = Arc::new(Instances::new(instances, component.engine().clone()));
+        let instances = Arc::new(Instances::new(instances, &component));
         Ok(Arc::new(Self {
             shared,
             component,
@@ -357,7 +357,10 @@ impl Actor {
             let function = instance
                 .get_func(&mut seat.store, export.index)
                 .ok_or_else(|| wasmtime::format_err!("the exported function is missing"))?;
-            function.call_async(&mut seat.store, arguments, results).await
+            let gate = seat.watch_gate()?;
+            let returned = function.call_async(&mut seat.store, arguments, results).await;
+            gate.wait().pass().await?;
+            returned
         });
         let called = called.await;
         if let Ok(Err(error)) = &called
@@ -405,7 +408,10 @@ impl Actor {
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;
             let function = instance.get_typed_func::<P, R>(&mut seat.store, export.index)?;
-            function.call_async(&mut seat.store, arguments).await
+            let gate = seat.watch_gate()?;
+            let returned = function.call_async(&mut seat.store, arguments).await;
+            gate.wait().pass().await?;
+            returned
         });
         let called = called.await;
         let outcome = self.outcome(seat, export, called);

@@ -29,6 +29,7 @@ use wattle_contracts::websocket::{
 
 use crate::actor::Actor;
 use crate::http_body::HttpBody;
+use crate::output_gate::GateWait;
 
 pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
@@ -36,7 +37,7 @@ pub use network::{Network, SimulatedConnection, SocketEvent, SocketPermit};
 pub use open_transaction::{OpenTransaction, TransactionRoute};
 pub use outage::OutageWatch;
 pub use reply::ReplySlot;
-pub use sql::{SqlDatabase, SqlTransaction};
+pub use sql::{PendingCommits, SqlDatabase, SqlTransaction};
 pub use wattle_runtime_wasi::ClockAndRandom;
 pub use wattle_runtime_wasi::sockets::{LookupError, PeerAccess, SocketRefusal};
 
@@ -178,16 +179,20 @@ pub trait HostServices: Send + Sync + 'static {
     }
 
     /// Publishes a durable message for `source`, which has transactions open on the `databases` of
-    /// these names. The default implementation has no outboxes.
+    /// these names. Unless it joins one of them, it must pass `gate` first. The default
+    /// implementation has no outboxes.
     fn publish_in<'a>(
         &'a self,
-        context: CallContext,
+        (context, gate): (CallContext, GateWait),
         (source, databases): (&'a ComponentId, Vec<String>),
         subject: String,
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Published, PublishError>> {
         let _ = databases;
-        Box::pin(async move { sent(self.publish(context, source, subject, body, true).await?) })
+        Box::pin(async move {
+            gate.pass().await.map_err(|error| PublishError::Other(error.message))?;
+            sent(self.publish(context, source, subject, body, true).await?)
+        })
     }
 
     /// Authorizes a call of `wattle:messaging/outbox` by `source`, which has transactions open on the `databases` of these

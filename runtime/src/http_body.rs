@@ -81,7 +81,7 @@ impl BodyError {
     }
 
     /// Keeps the original error when a body is wrapped several times.
-    fn of(error: Box<dyn Error + Send + Sync>) -> Self {
+    pub(crate) fn of(error: Box<dyn Error + Send + Sync>) -> Self {
         match error.downcast::<Self>() {
             Ok(known) => *known,
             Err(error) => Self::new(error.to_string()),

@@ -20,6 +20,7 @@ mod http_body;
 pub mod http_heads;
 mod interface_names;
 mod limits;
+mod output_gate;
 mod producers;
 mod state;
 mod trap;
@@ -43,12 +44,13 @@ pub use host::{CommandEvents, is_host_contract};
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,
     HttpTimeouts, ImportRoute, IncomingMessage, KeyValue, KeyValueError, LocalSpan, LogLevel,
-    LookupError, Network, OpenTransaction, OutageWatch, PeerAccess, PublishError, Remote,
-    ReplySlot, SimulatedConnection, SocketEvent, SocketPermit, SocketRefusal, SqlDatabase,
+    LookupError, Network, OpenTransaction, OutageWatch, PeerAccess, PendingCommits, PublishError,
+    Remote, ReplySlot, SimulatedConnection, SocketEvent, SocketPermit, SocketRefusal, SqlDatabase,
     SqlTransaction, TimerFiring, TransactionRoute, sent,
 };
 pub use http_body::{BodyError, HttpBody};
 pub use interface_names::InterfaceNames;
 pub use limits::Limits;
+pub use output_gate::GateWait;
 pub use wasmtime::component::Val;
 pub use wattle_runtime_wasi::files::FilesError;

@@ -21,7 +21,8 @@ use crate::host::delivery::CurrentMessage;
 use crate::host::sockets::{InstanceSockets, OpenSockets};
 use crate::host::sql::CallTransactions;
 use crate::host::{CommandOutput, CurrentTrace};
-use crate::host_services::{CallContext, OutageWatch, ReplySlot};
+use crate::host_services::{CallContext, LogLevel, OutageWatch, ReplySlot};
+use crate::output_gate::{Outbound, OutputGate};
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
 /// held in host memory, which the component's limits don't cover.
@@ -54,6 +55,8 @@ pub(crate) struct ActiveCall {
     /// HTTP bodies that the component has begun to write.
     pub(crate) bodies: u32,
     transactions: CallTransactions,
+    /// The instance's gate, which outlasts the call.
+    pub(crate) gate: Arc<OutputGate>,
 }
 
 impl ActiveCall {
@@ -74,6 +77,7 @@ impl ActiveCall {
             message: None,
             bodies: 0,
             transactions: CallTransactions::default(),
+            gate: Arc::default(),
             actor,
         }
     }
@@ -86,13 +90,13 @@ impl ActiveCall {
         (under_way < most).then(|| Arc::clone(&self.outstanding))
     }
 
-    /// Counts an outbound call, and returns its context.
-    pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
+    /// Counts an outbound call.
+    pub(crate) fn outbound(&mut self) -> Result<Outbound, CallError> {
         self.transactions.leave_inbox()?;
         self.count_outbound()
     }
 
-    fn count_outbound(&mut self) -> Result<CallContext, CallError> {
+    fn count_outbound(&mut self) -> Result<Outbound, CallError> {
         self.renew_budgets();
         let Some(left) = self.outbound_left.checked_sub(1) else {
             let unit = if self.renewed.is_some() { "second" } else { "call" };
@@ -103,7 +107,7 @@ impl ActiveCall {
             return Err(CallError::new(ErrorKind::Trapped, message));
         };
         self.outbound_left = left;
-        Ok(self.context())
+        self.gate.outbound(self.context())
     }
 
     /// Gives a service the budgets of a new call, once in each second.
@@ -195,10 +199,12 @@ impl State {
     }
 
     /// Starts another call. The instance keeps its resources and its memory.
-    pub(crate) fn begin(&mut self, call: ActiveCall) {
+    pub(crate) fn begin(&mut self, mut call: ActiveCall) {
         if let Some(current) = &self.current_trace {
             *current.lock().unwrap_or_else(PoisonError::into_inner) = call.trace;
         }
+        std::mem::swap(&mut call.gate, &mut self.call.gate);
+        call.gate.set_watched(false);
         self.call = call;
         self.memory_refused = false;
     }
@@ -211,7 +217,7 @@ impl State {
 
     /// Sets the instance up as a service, which lists its sockets in `sockets`. Call this before instantiation.
     pub(crate) fn run_as_service(&mut self, sockets: OpenSockets) {
-        self.wasi = Some(context::for_service(&self.call.actor));
+        self.wasi = Some(context::for_service(&self.call.actor, &self.call.gate));
         self.open_sockets = Some(sockets);
         self.call.deadline = Deadline::EachCall(self.call.actor.limits.time);
         self.call.renewed = Some(0);
@@ -244,9 +250,18 @@ impl State {
         &self.call.actor
     }
 
+    pub(crate) fn gate(&self) -> &Arc<OutputGate> {
+        &self.call.gate
+    }
+
     /// The trace that the call belongs to.
     pub(crate) fn trace(&self) -> TraceContext {
         self.call.trace
+    }
+
+    /// Logs a line for the instance.
+    pub(crate) fn log(&self, level: LogLevel, context: &str, message: &str) {
+        self.gate().log(self.actor(), (self.trace(), level), context, message);
     }
 
     /// The deadline of the call.
@@ -323,13 +338,13 @@ impl State {
     }
 
     /// See [`ActiveCall::outbound`].
-    pub(crate) fn outbound(&mut self) -> Result<CallContext, CallError> {
+    pub(crate) fn outbound(&mut self) -> Result<Outbound, CallError> {
         self.call.host_calls += 1;
         self.call.outbound()
     }
 
     /// The same for a step of a transaction that the call is in already.
-    pub(crate) fn outbound_in_transaction(&mut self) -> Result<CallContext, CallError> {
+    pub(crate) fn outbound_in_transaction(&mut self) -> Result<Outbound, CallError> {
         self.call.host_calls += 1;
         self.call.count_outbound()
     }
@@ -367,10 +382,10 @@ impl WasiHost for State {
 impl WasiView for State {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         self.call.host_calls += 1;
-        let ActiveCall { actor, trace, .. } = &self.call;
+        let ActiveCall { actor, trace, gate, .. } = &self.call;
         let ctx = self.wasi.get_or_insert_with(|| {
             let current = self.current_trace.insert(Arc::new(Mutex::new(*trace)));
-            context::for_call(actor, current)
+            context::for_call(actor, gate, current)
         });
         WasiCtxView { ctx, table: &mut self.table }
     }

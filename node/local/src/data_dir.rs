@@ -20,7 +20,9 @@ use zeroize::Zeroizing;
 use crate::input;
 
 pub use lines::{pairs, read_lines, text_of_pairs};
-pub use lock::{DataDirLock, NEEDS_TAIL, Release, await_release, lock_soon, release};
+pub use lock::{
+    DataDirLock, NEEDS_TAIL, Release, await_release, lock_soon, may_roll_back_before, release,
+};
 
 /// This release, as far as on-disk formats depend on it.
 pub const RELEASE: Release = (0, 4);

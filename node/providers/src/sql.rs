@@ -26,6 +26,7 @@ use futures::stream::BoxStream;
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::OutboxTag;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_runtime::PendingCommits;
 
 use crate::error::{BackendError, SettingsError, Variant};
 use crate::replication::Machine;
@@ -215,6 +216,11 @@ fn has_no_files() -> SqlError {
 
 /// An open transaction. Dropping it rolls it back.
 pub trait Transaction: Send {
+    /// See [`SqlTransaction::run_ahead`](wattle_runtime::SqlTransaction::run_ahead). Its commit still waits.
+    fn run_ahead(&mut self) -> Option<PendingCommits> {
+        None
+    }
+
     /// Runs a statement in the transaction, which must not be used after an error.
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>>;
 

@@ -28,6 +28,7 @@ use crate::host::REQUEST_HANDLER;
 use crate::host_services::CallContext;
 use crate::http_body::{BodyError, HttpBody};
 use crate::http_heads::is_grpc;
+use crate::output_gate::{GatedBody, OutputGate};
 use crate::trap;
 
 impl Actor {
@@ -65,42 +66,49 @@ impl Actor {
         begun: Begun,
         trace: TraceContext,
     ) -> Result<Response<HttpBody>, CallError> {
-        let Begun { mut guest, mut head, broken, deadline } = begun;
+        let Begun { mut guest, mut head, broken, deadline, gate } = begun;
         // Poll the component first. Most have written the whole response when they return, and then
         // need no background task.
         let first = deadline.limit(async {
-            tokio::select! {
+            let event = tokio::select! {
                 biased;
                 ended = &mut guest => Event::Ended(ended),
                 head = &mut head => Event::Head(head),
-            }
+            };
+            gate.wait().pass().await.map(|()| event)
         });
-        match first.await {
-            Err(_) => Err(self.shared.deadline_error()),
-            Ok(Event::Ended(Err(error))) => match head.try_recv() {
+        let first = first.await.map_err(|_| self.shared.deadline_error())??;
+
+        let streaming = |body| {
+            let body = Streaming { body, broken: broken.clone(), moving: deadline.clone() };
+            HttpBody::new(GatedBody::new(body, gate.clone()))
+        };
+        match first {
+            Event::Ended(Err(error)) => match head.try_recv() {
                 // Send the partial response, which fails where the component did.
                 Ok(Ok(response)) => {
                     self.shared.failed(trace, "http", error);
-                    Ok(response
-                        .map(|body| HttpBody::new(Streaming { body, broken, moving: deadline })))
+                    Ok(response.map(streaming))
                 }
                 _ => Err(error),
             },
-            Ok(Event::Ended(Ok(()))) => {
+            Event::Ended(Ok(())) => {
                 let head = head.try_recv().map_err(|_| self.shared.no_response())?;
-                Ok(self.shared.response(head)?.map(HttpBody::new))
+                // A reused instance may have kept the body, and write to it in a later call.
+                let response = self.shared.response(head)?;
+                Ok(response.map(|body| HttpBody::new(GatedBody::new(body, gate))))
             }
-            Ok(Event::Head(Err(_))) => match deadline.limit(guest).await {
+            Event::Head(Err(_)) => match deadline.limit(guest).await {
                 // The component dropped the response outparam, possibly because it trapped.
                 Ok(ended) => Err(ended.err().unwrap_or_else(|| self.shared.no_response())),
                 Err(_) => Err(self.shared.deadline_error()),
             },
-            Ok(Event::Head(Ok(head))) => {
+            Event::Head(Ok(head)) => {
                 let response = self.shared.response(head)?;
                 let is_grpc = is_grpc(response.headers());
                 deadline.set_client(if is_grpc { Client::Watched } else { Client::Unwatched });
                 self.finish_in_background(guest, trace, broken.clone(), deadline.clone());
-                Ok(response.map(|body| HttpBody::new(Streaming { body, broken, moving: deadline })))
+                Ok(response.map(streaming))
             }
         }
     }
@@ -163,6 +171,7 @@ impl Actor {
 
         let (interface, instances) = (handler.interface(), self.instances.clone());
         let (actor, broken) = (self.shared.clone(), Arc::new(OnceLock::new()));
+        let gate = seat.state()?.gate().clone();
         let guest: Guest = Box::pin({
             let broken = broken.clone();
             async move {
@@ -170,7 +179,10 @@ impl Actor {
                 let (_in_flight, mut seat) = (in_flight, seat);
                 let called = async {
                     let instance = seat.instance(instances.pre()).await?;
-                    accepted.handle(&mut seat.store, &instance).await
+                    let gate = seat.watch_gate()?;
+                    let returned = accepted.handle(&mut seat.store, &instance).await;
+                    gate.wait().pass().await?;
+                    returned
                 };
                 let called = called.await;
                 if let Some(fuel) = instances.used(&seat) {
@@ -192,7 +204,7 @@ impl Actor {
                 }
             }
         });
-        Ok(Begun { guest, head, broken, deadline })
+        Ok(Begun { guest, head, broken, deadline, gate })
     }
 }
 
@@ -206,6 +218,7 @@ struct Begun {
     /// The component's error, once it has failed.
     broken: Arc<OnceLock<CallError>>,
     deadline: Arc<MovingDeadline>,
+    gate: Arc<OutputGate>,
 }
 
 enum Event {

@@ -147,6 +147,11 @@ impl Actor {
         };
         if let Err(error) = handled {
             _ = inbox.end(&own, false).await;
+            // The error may tell the inbox's position.
+            if let Some(commits) = &inbox.pending {
+                let durable = self.in_time(own.deadline, commits.durable()).await;
+                durable.map_err(|_| self.shared.deadline_error())?.map_err(failed)?;
+            }
             return Err(error);
         }
         Ok(Batch { inbox, own, closes })

@@ -14,8 +14,10 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_runtime_wasi::{StoreData, instantiate, new_store};
 
 use super::Shared;
+use crate::component::Component;
 use crate::engine::{Engine, Ticking};
 use crate::host_services::CallContext;
+use crate::output_gate::OutputGate;
 #[cfg(feature = "wasi-0-3")]
 use crate::state::MAX_RESOURCES;
 use crate::state::{ActiveCall, ForeignStore, State};
@@ -35,6 +37,8 @@ pub(super) struct Instances {
     pre: InstancePre<StoreData>,
     idle: Arc<Mutex<IdleSeats>>,
     engine: Engine,
+    /// The component imports sockets, whose writes can't wait for its gate.
+    has_sockets: bool,
 }
 
 #[derive(Default)]
@@ -55,8 +59,11 @@ pub(super) struct Seat {
 }
 
 impl Instances {
-    pub(super) fn new(pre: InstancePre<StoreData>, engine: Engine) -> Self {
-        Self { pre, idle: Arc::default(), engine }
+    pub(super) fn new(pre: InstancePre<StoreData>, component: &Component) -> Self {
+        let has_sockets = component.imports().iter().any(|import| {
+            (import.contract.namespace(), import.contract.package()) == ("wasi", "sockets")
+        });
+        Self { pre, idle: Arc::default(), engine: component.engine().clone(), has_sockets }
     }
 
     pub(super) fn pre(&self) -> &InstancePre<StoreData> {
@@ -92,6 +99,9 @@ impl Instances {
     }
 
     fn new_seat(&self, shared: &Arc<Shared>, call: ActiveCall) -> Result<Seat, CallError> {
+        if self.has_sockets {
+            call.gate.note_bypass();
+        }
         let mut store = new_store(self.pre.engine(), Box::new(State::new(call)));
         store.set_hostcall_fuel(shared.limits.output);
         // With asynchronous functions, a stream or future takes three entries: itself and its two ends.
@@ -136,8 +146,10 @@ impl Instances {
         seat.ticking = None;
         let Ok(state) = seat.state_mut() else { return };
         state.end_call();
+        // The next call must not inherit what a handler has seen in its inbox's open transaction.
+        let is_gate_open = state.gate().wait().is_over();
         seat.calls_left = seat.calls_left.saturating_sub(1);
-        if seat.calls_left == 0 {
+        if seat.calls_left == 0 || !is_gate_open {
             return;
         }
         let mut idle = lock(&self.idle);
@@ -159,6 +171,13 @@ impl Seat {
 
     pub(super) fn state_mut(&mut self) -> Result<&mut State, ForeignStore> {
         State::of(self.store.data_mut())
+    }
+
+    /// Lets the present call run ahead of commits. Its result, or its trap, must then pass the gate that this returns.
+    pub(super) fn watch_gate(&self) -> Result<Arc<OutputGate>, ForeignStore> {
+        let gate = self.state()?.gate();
+        gate.set_watched(true);
+        Ok(Arc::clone(gate))
     }
 
     /// Makes the present call the instance's last.

@@ -11,9 +11,11 @@ use wattle_contracts::record::Work;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
+use super::instances::Seat;
 use super::{Actor, Export};
 use crate::host::inbox::InboxTransaction;
 use crate::host_services::{CallContext, IncomingMessage, OutageWatch};
+use crate::output_gate::GateWait;
 use crate::state::State;
 
 /// The handler interface, in the version that is called.
@@ -117,11 +119,7 @@ impl Actor {
             seat.state_mut()?.transactions().leave_inbox()?;
         }
         let deadline = seat.state()?.deadline();
-        let called = self.in_time(deadline, async {
-            let instance = seat.instance(self.instances.pre()).await?;
-            arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await
-        });
-        let called = called.await;
+        let called = self.in_time(deadline, self.run_handler(&mut seat, export, arguments)).await;
         // The host has stopped it, so this is not a failure to count or to log.
         let inbox = seat.state_mut()?.transactions().inbox.as_deref();
         inbox
@@ -145,6 +143,42 @@ impl Actor {
             let message = format!("{} did not handle {what}: {why}", self.id());
             self.shared.failed(trace, &export.name, CallError::new(ErrorKind::Trapped, message))
         })
+    }
+
+    /// Runs a handler, and waits for its gate as far as its result needs that.
+    async fn run_handler(
+        &self,
+        seat: &mut Seat,
+        export: &Export,
+        arguments: impl HandlerInput,
+    ) -> wasmtime::Result<Result<(), String>> {
+        let instance = seat.instance(self.instances.pre()).await?;
+        let gate = seat.watch_gate()?;
+        let state = seat.state_mut()?;
+        // A reply leaves at once.
+        gate.set_watched(state.reply_slot().is_none());
+
+        // The inbox's transaction has run ahead before the instance was chosen.
+        let inbox = state.transactions().inbox.as_ref().and_then(|inbox| inbox.pending.clone());
+        if let Some(commits) = &inbox
+            && gate.close_for(|| Some(commits.clone())).is_none()
+        {
+            GateWait::of(commits).pass().await?;
+        }
+
+        let handled = arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await;
+
+        // A success leaves only through the inbox's commit, which follows those that it has seen. A failure has a text.
+        let message = seat.state_mut()?.current_message();
+        let is_rejected = message.as_ref().is_some_and(|message| message.rejection.is_some());
+        let has_succeeded = matches!(handled, Ok(Ok(()))) && !is_rejected;
+        if let Err(error) = gate.wait_except(inbox.as_ref().filter(|_| has_succeeded)).pass().await
+        {
+            // The message was judged by data that may be lost.
+            *seat.state_mut()?.current_message() = None;
+            return Err(error.into());
+        }
+        handled
     }
 }
 

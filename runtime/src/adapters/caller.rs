@@ -51,9 +51,11 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Counts an outbound call.
-    pub(super) fn outbound(&mut self) -> Result<(CallContext, Arc<Shared>)> {
-        self.with(|state| Ok((state.outbound()?, Arc::clone(state.actor()))))?
+    /// Counts an outbound call, and waits until it may leave.
+    pub(super) async fn outbound(&mut self) -> Result<(CallContext, Arc<Shared>)> {
+        let outbound = self.with(State::outbound)??;
+        let actor = self.with(|state| Arc::clone(state.actor()))?;
+        Ok((outbound.pass().await?, actor))
     }
 
     pub(super) fn push<T: Send + 'static>(&mut self, value: T) -> Result<Resource<T>> {

@@ -62,7 +62,7 @@ pub(super) async fn publish_live(
     topic: &str,
     body: Vec<u8>,
 ) -> Result<()> {
-    let (context, actor) = caller.outbound()?;
+    let (context, actor) = caller.outbound().await?;
     let host = &actor.host_services;
     let published = host.publish(context.clone(), &actor.id, subject(topic), body, false).await;
     note_refusal(&context, &published);

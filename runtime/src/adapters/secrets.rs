@@ -36,7 +36,7 @@ pub(super) fn add_async_reveal(linker: &mut Linker<StoreData>) -> wasmtime::Resu
 
 /// The value of the component's secret `name`.
 pub(super) async fn read(caller: &mut Caller<'_>, name: String) -> Result<Vec<u8>> {
-    let (context, actor) = caller.outbound()?;
+    let (context, actor) = caller.outbound().await?;
     let secret = actor.host_services.secret(context.clone(), &actor.id, &name).await;
     let secret = secret.inspect_err(|why| context.note_outage(why));
     secret.map_err(AdapterError::Sealed)?.ok_or(AdapterError::Undefined(name))

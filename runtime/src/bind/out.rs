@@ -8,7 +8,8 @@ use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_runtime_wasi::StoreData;
 
 use crate::actor::Shared;
-use crate::host_services::{CallContext, Destination, ImportRoute};
+use crate::host_services::{Destination, ImportRoute};
+use crate::output_gate::Outbound;
 use crate::state::State;
 use crate::value::{FunctionSignature, PlainList, decode_plain};
 
@@ -79,8 +80,8 @@ pub(super) fn define_plain<P: PlainList, R: PlainList>(
     })
 }
 
-/// The context of a counted outbound call, and its caller.
-type Begun = (CallContext, Arc<Shared>);
+/// A counted outbound call, and its caller.
+type Begun = (Outbound, Arc<Shared>);
 
 pub(crate) fn begin(data: &mut StoreData) -> Result<Begun, CallError> {
     let state = State::of(data)?;
@@ -89,11 +90,12 @@ pub(crate) fn begin(data: &mut StoreData) -> Result<Begun, CallError> {
 
 /// An error traps the caller, and propagates to the original caller as a [`CallError`].
 async fn call(
-    (context, caller): Begun,
+    (outbound, caller): Begun,
     import: &ImportedFunction,
     arguments: &[Val],
     results: &mut [Val],
 ) -> Result<(), CallError> {
+    let context = outbound.pass().await?;
     match import.destination(&caller) {
         Err(error) => import.fallback(error).map(|result| results.fill(result)),
         Ok(Destination::Local(callee)) => {
@@ -116,10 +118,11 @@ async fn call(
 
 /// [`call`] for statically known types.
 pub(crate) async fn call_plain<P: PlainList, R: PlainList>(
-    (context, caller): Begun,
+    (outbound, caller): Begun,
     import: &ImportedFunction,
     arguments: P,
 ) -> Result<R, CallError> {
+    let context = outbound.pass().await?;
     match import.destination(&caller) {
         Err(error) => {
             let bytes = import.signature.encode_results(&[import.fallback(error)?]);

@@ -122,13 +122,14 @@ fn fail(
     results: &mut [Val],
 ) -> wasmtime::Result<()> {
     let state = State::of(data)?;
-    state.outbound()?;
+    // It counts, although nothing leaves.
+    _ = state.outbound()?;
     // A function must not return while it has a borrowed handle.
     let borrows = ty.params().any(|(_, ty)| matches!(ty, Type::Borrow(_)));
     let (Some(error), [result], false) = (error_value(ty, message), results, borrows) else {
         wasmtime::bail!("{message}");
     };
-    state.actor().log(state.trace(), LogLevel::Warn, "wattle", message);
+    state.log(LogLevel::Warn, "wattle", message);
     *result = error;
     Ok(())
 }

@@ -59,7 +59,7 @@ const TOO_MANY: &str = "too many object transfers and HTTP requests are in progr
 impl State {
     /// Executes `operation` on a container.
     async fn ask_blobs(&mut self, container: &str, operation: Op) -> Outcome<BlobAnswer> {
-        let context = self.outbound()?;
+        let context = self.outbound()?.pass().await?;
         let request = BlobRequest { container: container.to_owned(), operation };
         if let Err(why) = request.check() {
             return Ok(Err(why.to_string()));
@@ -165,13 +165,15 @@ impl container::HostContainer for StoreData {
         value: Resource<outgoing::OutgoingValue>,
     ) -> Outcome<()> {
         let state = State::of(self)?;
-        let context = state.outbound()?;
+        let context = state.outbound()?.pass().await?;
         let container = state.name_of(&container)?.to_string();
         let request = BlobRequest { container, operation: Op::WriteData(object) };
         if let Err(why) = request.check() {
             return Ok(Err(why.to_string()));
         }
         let actor = Arc::clone(state.actor());
+        // The upload takes whatever the component writes from now on.
+        state.gate().note_bypass();
         Ok(state.table().get_mut(&value)?.send(actor, context, request))
     }
 

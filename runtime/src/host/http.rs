@@ -75,8 +75,8 @@ impl WasiHttpHooks for ActiveCall {
         options: Option<RequestOptions>,
         _written: Rest,
     ) -> Box<dyn Future<Output = Result<(http::Response<WasiBody>, Rest), Error>> + Send> {
-        let mut context = match self.outbound() {
-            Ok(context) => context,
+        let (mut context, gate) = match self.outbound() {
+            Ok(outbound) => outbound.into_parts(),
             Err(error) => {
                 return Box::new(async move { Err(Error::InternalError(Some(error.message))) });
             }
@@ -84,6 +84,8 @@ impl WasiHttpHooks for ActiveCall {
         let Some(place) = self.under_way() else {
             return Box::new(async { Err(Error::ConnectionLimitReached) });
         };
+        // The request's body takes whatever the component writes from now on.
+        self.gate.note_bypass();
         let (actor, deadline) = (self.actor.clone(), self.deadline.clone());
         let moving = deadline.moving().filter(|_| is_grpc(request.headers()));
         let stream = moving.map(MovingDeadline::outgoing_stream);
@@ -99,6 +101,7 @@ impl WasiHttpHooks for ActiveCall {
             between_bytes: options.between_bytes_timeout,
         };
         Box::new(async move {
+            gate.pass().await.map_err(|error| Error::InternalError(Some(error.message)))?;
             let sent = actor.host_services.send_http(
                 context,
                 &actor.id,

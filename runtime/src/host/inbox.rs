@@ -12,7 +12,7 @@ use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlReply, SqlSessionCounters, SqlStatement, SqlValue,
 };
 
-use crate::host_services::{CallContext, SqlDatabase, SqlTransaction};
+use crate::host_services::{CallContext, PendingCommits, SqlDatabase, SqlTransaction};
 
 const SAVE: &str = "SAVEPOINT wattle_handler";
 const UNDO: &str = "ROLLBACK TO SAVEPOINT wattle_handler";
@@ -27,6 +27,8 @@ pub(crate) struct InboxTransaction {
     /// The name under which the handler opens the database.
     pub(crate) database: String,
     outer: Arc<dyn SqlTransaction>,
+    /// The earlier commits that the transaction has run ahead of.
+    pub(crate) pending: Option<PendingCommits>,
     /// The handler's transaction while its savepoint exists. If it was dropped, the savepoint has yet to be undone.
     nested: Mutex<Option<Weak<Savepoint>>>,
     is_follower: bool,
@@ -57,7 +59,8 @@ impl InboxTransaction {
         context: &CallContext,
     ) -> Result<Arc<Self>, SqlError> {
         let outer = database.begin(context).await?;
-        let inbox = Self::new(name.into(), outer, false);
+        let pending = outer.run_ahead();
+        let inbox = Self::new(name.into(), outer, pending, false);
         if inbox.value(context, InboxEntry::is_installed()).await?.is_none() {
             inbox.run_all(context, InboxEntry::install()).await?;
         }
@@ -66,13 +69,26 @@ impl InboxTransaction {
 
     /// Begins the part of the next message, after [`Self::finish`].
     pub(crate) async fn follow(&self, context: &CallContext) -> Result<Arc<Self>, SqlError> {
-        let next = Self::new(self.database.clone(), Arc::clone(&self.outer), true);
+        let next =
+            Self::new(self.database.clone(), Arc::clone(&self.outer), self.pending.clone(), true);
         next.control(context, SAVE_FOLLOWER).await?;
         Ok(Arc::new(next))
     }
 
-    fn new(database: String, outer: Arc<dyn SqlTransaction>, is_follower: bool) -> Self {
-        Self { database, outer, nested: Mutex::default(), is_follower, usage: Mutex::default() }
+    fn new(
+        database: String,
+        outer: Arc<dyn SqlTransaction>,
+        pending: Option<PendingCommits>,
+        is_follower: bool,
+    ) -> Self {
+        Self {
+            database,
+            outer,
+            pending,
+            nested: Mutex::default(),
+            is_follower,
+            usage: Mutex::default(),
+        }
     }
 
     /// Ends this message's part, and leaves the transaction open. Unless `keep` is set, a follower's changes are undone.

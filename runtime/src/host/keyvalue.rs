@@ -80,7 +80,7 @@ impl State {
         operation: Op,
         read: impl FnOnce(KeyValueReply) -> Option<T> + Send,
     ) -> Outcome<T> {
-        let context = self.outbound()?;
+        let context = self.outbound()?.pass().await?;
         Ok(bucket.execute(&context, operation, read).await.map_err(Into::into))
     }
 }
@@ -153,7 +153,7 @@ fn answers(keys: &[String], values: &[Option<(String, Vec<u8>)>]) -> bool {
 impl store::Host for StoreData {
     async fn open(&mut self, identifier: String) -> Outcome<Resource<Bucket>> {
         let state = State::of(self)?;
-        let context = state.outbound()?;
+        let context = state.outbound()?.pass().await?;
         let name = state.chosen_bucket.clone().unwrap_or(identifier);
         match Bucket::open(state.actor(), &context, name).await {
             Ok(bucket) => Ok(Ok(state.table().push(bucket)?)),

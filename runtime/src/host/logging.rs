@@ -40,7 +40,7 @@ impl logging::Host for StoreData {
             Level::Error => LogLevel::Error,
             Level::Critical => LogLevel::Critical,
         };
-        state.actor().log(state.trace(), level, &context, &message);
+        state.log(level, &context, &message);
         state.count_host_call();
         Ok(())
     }

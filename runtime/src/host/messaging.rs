@@ -70,14 +70,16 @@ impl State {
         body: Vec<u8>,
     ) -> Result<impl Future<Output = Result<MessageId, PublishError>> + Send + use<>, CallError>
     {
-        let (context, actor) = (self.outbound()?, Arc::clone(self.actor()));
+        let (context, gate) = self.outbound()?.into_parts();
+        let actor = Arc::clone(self.actor());
         let (databases, open): (Vec<_>, Vec<_>) = self.open_transactions().into_iter().unzip();
         Ok(async move {
             let (host, source) = (&actor.host_services, &actor.id);
             let published = if open.is_empty() {
+                gate.pass().await.map_err(|error| PublishError::Other(error.message))?;
                 host.publish(context.clone(), source, subject, body, true).await.and_then(sent)
             } else {
-                host.publish_in(context.clone(), (source, databases), subject, body).await
+                host.publish_in((context.clone(), gate), (source, databases), subject, body).await
             };
             note_refusal(&context, &published);
             let id = match published? {
@@ -105,7 +107,7 @@ impl State {
 impl producer::Host for StoreData {
     async fn publish(&mut self, subject: String, body: Vec<u8>) -> Outcome<()> {
         let state = State::of(self)?;
-        let context = state.outbound()?;
+        let context = state.outbound()?.pass().await?;
         if subject.starts_with(ReplySlot::PREFIX) {
             return Ok(state.publish_reply(&subject, body).map_err(Into::into));
         }

@@ -17,6 +17,7 @@ pub(super) use self::wattle::messaging::delivery;
 use self::wattle::messaging::outbox;
 use crate::actor::Shared;
 use crate::host_services::{CallContext, PublishError, SqlDatabase, SqlTransaction};
+use crate::output_gate::OutputGate;
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -39,6 +40,7 @@ type Outcome<T> = wasmtime::Result<Result<T, outbox::Error>>;
 struct Call {
     context: CallContext,
     actor: Arc<Shared>,
+    gate: Arc<OutputGate>,
     /// The open transactions, each with the name of its database.
     open: Vec<(String, Arc<dyn SqlTransaction>)>,
 }
@@ -46,8 +48,12 @@ struct Call {
 impl Call {
     fn of(data: &mut StoreData) -> Result<Self, CallError> {
         let state = State::of(data)?;
-        let context = state.outbound()?;
-        Ok(Self { context, actor: Arc::clone(state.actor()), open: state.open_transactions() })
+        Ok(Self {
+            context: state.outbound()?.for_databases(),
+            actor: Arc::clone(state.actor()),
+            gate: Arc::clone(state.gate()),
+            open: state.open_transactions(),
+        })
     }
 
     /// Sends or schedules a message.
@@ -136,7 +142,7 @@ impl Call {
     }
 
     fn database(&self, name: &str) -> Result<Arc<dyn SqlDatabase>, SqlError> {
-        self.actor.host_services.sql(&self.actor.id, name)
+        Ok(self.gate.guard(self.actor.host_services.sql(&self.actor.id, name)?))
     }
 
     /// Converts the result for the component, and reports an outage.

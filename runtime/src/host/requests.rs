@@ -35,7 +35,7 @@ impl State {
         body: Vec<u8>,
         timeout: Duration,
     ) -> wasmtime::Result<Result<Vec<u8>, MessageRequestError>> {
-        let context = self.outbound()?;
+        let context = self.outbound()?.pass().await?;
         let actor = self.actor();
         let reply = actor.host_services.request(context, &actor.id, subject, body, timeout).await;
         if let Err(error) = &reply

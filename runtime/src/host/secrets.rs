@@ -25,7 +25,7 @@ type Outcome<T> = wasmtime::Result<Result<T, store::Error>>;
 impl store::Host for StoreData {
     async fn get(&mut self, name: String) -> Outcome<Option<Vec<u8>>> {
         let state = State::of(self)?;
-        let context = state.outbound()?;
+        let context = state.outbound()?.pass().await?;
         let actor = state.actor();
         let secret = actor.host_services.secret(context, &actor.id, &name).await;
         Ok(secret

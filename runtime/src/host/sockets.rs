@@ -16,7 +16,7 @@ use wattle_runtime_wasi::sockets::{Lookup, Permission, SocketGuard, SocketHost};
 
 use self::lost_time::LostTime;
 use crate::host_services::{
-    LogLevel, LookupError, Network, PeerAccess, SocketPermit, SocketRefusal,
+    CallContext, LogLevel, LookupError, Network, PeerAccess, SocketPermit, SocketRefusal,
 };
 use crate::state::State;
 
@@ -123,7 +123,7 @@ impl State {
         if self.network.is_none() {
             let actor = self.actor();
             let Some(network) = actor.host_services.network(&actor.id) else {
-                actor.log(self.trace(), LogLevel::Warn, "wattle", "this host has no sockets");
+                self.log(LogLevel::Warn, "wattle", "this host has no sockets");
                 return None;
             };
             self.network = Some(Box::new(InstanceSockets { network, by_handle: BTreeMap::new() }));
@@ -131,9 +131,16 @@ impl State {
         self.network.as_ref().map(|sockets| Arc::clone(&sockets.network))
     }
 
+    /// Counts an outbound call. A component that imports sockets never runs ahead, so its gate is open.
+    fn socket_call(&mut self) -> wasmtime::Result<CallContext> {
+        let (context, gate) = self.outbound()?.into_parts();
+        wasmtime::ensure!(gate.is_over(), "internal: a socket can't wait for a commit");
+        Ok(context)
+    }
+
     /// Permits a new socket, which counts as an outbound call.
     fn permit_socket(&mut self, protocol: SocketProtocol) -> Permission {
-        self.outbound()?;
+        _ = self.socket_call()?;
         let Some(network) = self.host_network() else { return Ok(Err(SocketRefusal::Denied)) };
 
         Ok(network.open(protocol).map(|_permit| -> Arc<dyn SocketGuard> {
@@ -184,7 +191,7 @@ impl SocketHost for State {
 
     /// Starts a name lookup, which counts as an outbound call. An address in text resolves to itself.
     fn look_up(&mut self, name: &str) -> wasmtime::Result<Lookup> {
-        let context = self.outbound()?;
+        let context = self.socket_call()?;
         let literal =
             name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(name);
         let is_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');

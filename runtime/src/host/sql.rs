@@ -160,7 +160,8 @@ impl State {
     fn step_of(&mut self, transaction: &dyn SqlTransaction) -> Result<CallContext, CallError> {
         let inbox = self.transactions().inbox.as_deref();
         let is_in_inbox = inbox.is_some_and(|inbox| inbox.has_savepoint(transaction));
-        if is_in_inbox { self.outbound_in_transaction() } else { self.outbound() }
+        let outbound = if is_in_inbox { self.outbound_in_transaction() } else { self.outbound() }?;
+        Ok(outbound.for_databases())
     }
 
     async fn run_in(

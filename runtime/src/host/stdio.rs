@@ -14,6 +14,7 @@ use wattle_contracts::call::TraceContext;
 
 use crate::actor::Shared;
 use crate::host_services::LogLevel;
+use crate::output_gate::OutputGate;
 
 /// Length at which an unterminated line is split, in bytes.
 const MAX_LINE: usize = 8 << 10;
@@ -33,11 +34,13 @@ pub(crate) struct LogStream {
 impl LogStream {
     pub(crate) fn new(
         actor: Arc<Shared>,
+        gate: Arc<OutputGate>,
         trace: CurrentTrace,
         level: LogLevel,
         name: &'static str,
     ) -> Self {
-        Self { line: Arc::new(Mutex::new(Line { actor, trace, level, name, text: Vec::new() })) }
+        let line = Line { actor, gate, trace, level, name, text: Vec::new() };
+        Self { line: Arc::new(Mutex::new(line)) }
     }
 
     fn append(&self, bytes: &[u8]) {
@@ -48,6 +51,7 @@ impl LogStream {
 
 struct Line {
     actor: Arc<Shared>,
+    gate: Arc<OutputGate>,
     trace: CurrentTrace,
     level: LogLevel,
     name: &'static str,
@@ -77,7 +81,8 @@ impl Line {
     fn end(&mut self) {
         let text = String::from_utf8_lossy(&self.text);
         let trace = *self.trace.lock().unwrap_or_else(PoisonError::into_inner);
-        self.actor.log(trace, self.level, self.name, text.strip_suffix('\r').unwrap_or(&text));
+        let text = text.strip_suffix('\r').unwrap_or(&text);
+        self.gate.log(&self.actor, (trace, self.level), self.name, text);
         self.text.clear();
     }
 }

@@ -51,7 +51,7 @@ impl connections::Host for StoreData {
 
 async fn execute(data: &mut StoreData, command: WebSocketCommand) -> Outcome<Delivery> {
     let state = State::of(data)?;
-    let context = state.outbound()?;
+    let context = state.outbound()?.pass().await?;
     let actor = state.actor();
     let reply = match command.check() {
         Ok(()) => actor.host_services.websocket(context, &actor.id, command).await,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::BoxFuture;
 use wattle_contracts::provider::{SqlError, SqlOperation, SqlReply, SqlStatement};
 
-use super::{CallContext, SqlTransaction};
+use super::{CallContext, PendingCommits, SqlTransaction};
 
 /// The route to the node that has a transaction open.
 pub trait TransactionRoute: Send + Sync + 'static {
@@ -18,6 +18,11 @@ pub trait TransactionRoute: Send + Sync + 'static {
 
     /// Sends `operation` without waiting for its reply.
     fn tell(&self, operation: SqlOperation);
+
+    /// See [`SqlTransaction::run_ahead`].
+    fn run_ahead(&self, _transaction: u64) -> Option<PendingCommits> {
+        None
+    }
 }
 
 /// A transaction that a component has open.
@@ -44,6 +49,10 @@ impl<R: TransactionRoute> OpenTransaction<R> {
 }
 
 impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
+    fn run_ahead(&self) -> Option<PendingCommits> {
+        self.route.run_ahead(self.id)
+    }
+
     fn run<'a>(
         &'a self,
         context: &'a CallContext,

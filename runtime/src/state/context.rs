@@ -15,23 +15,28 @@ use wattle_contracts::id::ConfigName;
 use crate::actor::{Command, Shared};
 use crate::host::{CommandOutput, CurrentTrace, LogStream};
 use crate::host_services::{ClockAndRandom, LogLevel};
+use crate::output_gate::OutputGate;
 
 /// Maximum number of random bytes per request. They are held in host memory, outside the guest's
 /// limit, but the guest takes them at once, so each thread holds at most one batch.
 const MAX_RANDOM_BYTES: u64 = 16 << 20;
 
 /// The context of an ordinary call: no arguments, and output goes to the log. Each socket has a context of its own.
-pub(super) fn for_call(actor: &Arc<Shared>, trace: &CurrentTrace) -> Box<WasiCtx> {
+pub(super) fn for_call(
+    actor: &Arc<Shared>,
+    gate: &Arc<OutputGate>,
+    trace: &CurrentTrace,
+) -> Box<WasiCtx> {
     let mut context = without_streams(actor);
     for (name, value) in environment(actor) {
         context.env(name, value);
     }
-    with_log(context, actor, trace)
+    with_log(context, actor, gate, trace)
 }
 
 /// The context of a service: that of a command without input, whose output goes to the log.
-pub(super) fn for_service(actor: &Arc<Shared>) -> Box<WasiCtx> {
-    with_log(for_program(actor, BTreeMap::new()), actor, &CurrentTrace::default())
+pub(super) fn for_service(actor: &Arc<Shared>, gate: &Arc<OutputGate>) -> Box<WasiCtx> {
+    with_log(for_program(actor, BTreeMap::new()), actor, gate, &CurrentTrace::default())
 }
 
 /// The context of a command: the caller's input, with the component's configuration as environment
@@ -64,9 +69,11 @@ fn for_program(actor: &Arc<Shared>, more: BTreeMap<String, String>) -> WasiCtxBu
 fn with_log(
     mut context: WasiCtxBuilder,
     actor: &Arc<Shared>,
+    gate: &Arc<OutputGate>,
     trace: &CurrentTrace,
 ) -> Box<WasiCtx> {
-    let stream = |level, name| LogStream::new(actor.clone(), trace.clone(), level, name);
+    let stream =
+        |level, name| LogStream::new(actor.clone(), gate.clone(), trace.clone(), level, name);
     context.stdout(stream(LogLevel::Info, "stdout")).stderr(stream(LogLevel::Warn, "stderr"));
     Box::new(context.build())
 }

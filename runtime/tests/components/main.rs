@@ -14,6 +14,7 @@ mod deterministic;
 mod guests;
 mod handlers;
 mod limits;
+mod output_gate;
 mod passwords;
 mod reuse;
 mod shared_code;

@@ -374,7 +374,7 @@ impl HostServices for Shared {
 
     fn publish_in<'a>(
         &'a self,
-        _: CallContext,
+        _: (CallContext, wattle_runtime::GateWait),
         (source, databases): (&'a ComponentId, Vec<String>),
         subject: String,
         body: Vec<u8>,

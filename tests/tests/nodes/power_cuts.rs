@@ -3,12 +3,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use rustix::fs::getxattr;
 use rustix::process::Signal;
 use tokio::time::sleep;
 use wattle_tests::clock::Clock;
@@ -24,7 +27,7 @@ use crate::retail::{Office, leads, succeeds};
 /// Number of cuts for each seed in CI, and when `WATTLE_TEST_SEEDS` names the seeds.
 const CUTS: [usize; 2] = [3, 20];
 
-const CALLERS_PER_TILL: usize = 4;
+const CALLERS: usize = 8;
 
 /// The size of a till's disk. With less than 64 MiB free, its database would have no tail.
 const DISK_MIB: u64 = 192;
@@ -33,41 +36,60 @@ const DISK_MIB: u64 = 192;
 fn a_power_cut_takes_back_no_sale_that_a_caller_or_the_office_has_seen() {
     let test = "a_power_cut_takes_back_no_sale_that_a_caller_or_the_office_has_seen";
     if networks(test) && block_devices(test) && Clock::is_available(test) {
-        seeds::run_each(1..=1, 1, |seed| seeds::block_on(play(seed)));
+        seeds::run_each(1..=1, 1, |seed| seeds::block_on(play(seed, &["south-1", "south-2"])));
     }
 }
 
-async fn play(seed: u64) {
+#[test]
+fn a_power_cut_takes_back_no_sale_of_a_lone_till_whose_commits_share_their_syncs() {
+    let test = "a_power_cut_takes_back_no_sale_of_a_lone_till_whose_commits_share_their_syncs";
+    if networks(test) && block_devices(test) && Clock::is_available(test) {
+        seeds::run_each(1..=1, 1, |seed| seeds::block_on(play(seed, &["south-1"])));
+    }
+}
+
+/// A shop with one till has no replicas.
+async fn play(seed: u64, names: &[&'static str]) {
+    let is_replicated = names.len() > 1;
     let mut rng = SmallRng::seed_from_u64(seed);
     let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let mut network = Network::new();
     let office = Office::start(folder.path(), network.place()).await;
     let mut disks = Vec::new();
     let mut tills = Vec::new();
-    for name in ["south-1", "south-2"] {
+    for name in names {
         let till = Machine::new(folder.path(), name, "office", network.place());
         disks.push(SmallDisk::ext4(&till.data(), DISK_MIB));
         tills.push(office.join_till(till, "south").await);
+    }
+    if !is_replicated {
+        drop_replicas(&folder.path().join("retail/app.toml"));
     }
     office.deploy("19").await.ok();
     succeeds(&office.machine, "POST", "/office/price/tea/200").await;
 
     let seen = RefCell::new(BTreeSet::new());
     let count = CUTS[usize::from(seeds::are_given())];
-    let mut has_hit_tail = false;
+    // Whether a cut has left writes that only a recovery finds.
+    let mut has_needed_recovery = false;
     for number in 0..count {
         for till in &tills {
             let receipt = succeeds(till, "POST", "/sell/tea").await;
             seen.borrow_mut().insert(id_of(&receipt));
         }
-        leads(&tills[0], 3).await;
+        if is_replicated {
+            leads(&tills[0], 3).await;
+        }
 
-        let hit: &[usize] =
-            if number % 3 == 0 { &[0, 1] } else { [&[0][..], &[1]].choose(&mut rng).unwrap() };
+        let hit: &[usize] = match number % 3 {
+            _ if !is_replicated => &[0],
+            0 => &[0, 1],
+            _ => [&[0][..], &[1]].choose(&mut rng).unwrap(),
+        };
         // A start is soon followed by a flush. Every tenth period ends near the next one.
-        let millis = if number % 10 == 9 { 13_000..17_000 } else { 300..3000 };
+        let millis = if is_replicated && number % 10 == 9 { 13_000..17_000 } else { 300..3000 };
         let selling = Duration::from_millis(rng.random_range(millis));
-        let callers = tills.iter().cycle().take(2 * CALLERS_PER_TILL).map(|till| sell(till, &seen));
+        let callers = tills.iter().cycle().take(CALLERS).map(|till| sell(till, &seen));
         let cut = async {
             sleep(selling).await;
             // Paused first, so that no node sees its disk fail.
@@ -84,7 +106,12 @@ async fn play(seed: u64) {
         for at in hit {
             tills[*at].stop(Signal::KILL).await;
             disks[*at].power_on();
-            has_hit_tail |= tills[*at].data().join("state.redb.tail").exists();
+            let data = tills[*at].data();
+            has_needed_recovery |= if is_replicated {
+                data.join("state.redb.tail").exists()
+            } else {
+                has_marked_log(&data)
+            };
         }
         for at in hit {
             tills[*at].up(&[]).await;
@@ -105,8 +132,26 @@ async fn play(seed: u64) {
     .await;
     let seen = seen.into_inner();
     println!("seed {seed}: {count} cuts, {} sales seen, {} kept", seen.len(), receipts.len());
-    assert!(seen.len() > 2 * count && has_hit_tail);
+    assert!(seen.len() > 2 * count && has_needed_recovery);
     assert_eq!(seen.difference(&receipts).collect::<Vec<_>>(), [""; 0], "seed {seed}");
+}
+
+/// Removes all that replicates a shop's database from the example's manifest.
+fn drop_replicas(manifest: &Path) {
+    let text = fs::read_to_string(manifest).unwrap();
+    let replicates = |line: &str| {
+        ["replicas = 2", "tiebreaker", "history"].iter().any(|key| line.starts_with(key))
+    };
+    let kept: Vec<_> = text.lines().filter(|line| !replicates(line)).collect();
+    fs::write(manifest, kept.join("\n")).unwrap();
+}
+
+/// Whether a file at or below `path` is an SQLite log whose commits were sharing their syncs.
+fn has_marked_log(path: &Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(mut entries) => entries.any(|entry| has_marked_log(&entry.unwrap().path())),
+        Err(_) => getxattr(path, "user.wattle.synced", &mut [0_u8; 16]).is_ok(),
+    }
 }
 
 /// Sells without a pause, and notes each receipt.

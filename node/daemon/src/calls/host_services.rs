@@ -25,9 +25,9 @@ use wattle_node_providers::http::http_client::{self, NoResponse};
 use wattle_node_providers::http::http_message::{self, OUTGOING};
 use wattle_node_providers::http::outgoing;
 use wattle_runtime::{
-    BlobAnswer, BlobData, CallContext, HostServices, HttpBody, HttpOutError, HttpTimeouts,
-    ImportRoute, KeyValue, KeyValueError, LocalSpan, LogLevel, Network, PublishError, SqlDatabase,
-    sent,
+    BlobAnswer, BlobData, CallContext, GateWait, HostServices, HttpBody, HttpOutError,
+    HttpTimeouts, ImportRoute, KeyValue, KeyValueError, LocalSpan, LogLevel, Network, PublishError,
+    SqlDatabase, sent,
 };
 
 use super::import_route::LinkedImport;
@@ -159,20 +159,27 @@ impl HostServices for NodeHostServices {
         durable: bool,
     ) -> BoxFuture<'a, Result<Option<MessageId>, PublishError>> {
         Box::pin(async move {
-            let published = self.publish_traced(context, (source, &[]), subject, body, durable);
+            let published = self.publish_traced(
+                (context, GateWait::default()),
+                (source, &[]),
+                subject,
+                body,
+                durable,
+            );
             Ok(published.await?.map(|(Published::Sent(id) | Published::Staged { id, .. })| id))
         })
     }
 
     fn publish_in<'a>(
         &'a self,
-        context: CallContext,
+        (context, gate): (CallContext, GateWait),
         (source, databases): (&'a ComponentId, Vec<String>),
         subject: String,
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Published, PublishError>> {
         Box::pin(async move {
-            let published = self.publish_traced(context, (source, &databases), subject, body, true);
+            let published =
+                self.publish_traced((context, gate), (source, &databases), subject, body, true);
             published.await?.map_or_else(|| sent(None), Ok)
         })
     }
@@ -265,7 +272,7 @@ impl HostServices for NodeHostServices {
 impl NodeHostServices {
     async fn publish_traced(
         &self,
-        context: CallContext,
+        (context, gate): (CallContext, GateWait),
         publisher: (&ComponentId, &[String]),
         subject: String,
         body: Vec<u8>,
@@ -276,7 +283,7 @@ impl NodeHostServices {
         let (context, span) =
             router.tracer.span_of_part(&context, || call_spans::publish(&subject));
         let publication = Publication { subject, body, durable, trace: context.trace };
-        let published = router.publish_for(&context, publisher, publication).await;
+        let published = router.publish_for((&context, gate), publisher, publication).await;
         end_span(span, &published);
         published
     }

@@ -18,7 +18,7 @@ use wattle_mesh_core::outbox::{
     MessageOrigin, OutboxCall, OutboxCallError, PreparedCall, PublishedFrom,
 };
 use wattle_mesh_net::{MeshPublishError, Messenger, WallClock};
-use wattle_runtime::{CallContext, PublishError};
+use wattle_runtime::{CallContext, GateWait, PublishError};
 
 use super::CallRouter;
 
@@ -39,14 +39,15 @@ pub(crate) struct Publication {
 
 impl CallRouter {
     /// Publishes for a component, which may do so only along a link. It has transactions open on the `databases` of these
-    /// names. A live message has no result.
+    /// names. A message that joins none of them passes `gate` first. A live message has no result.
     pub(super) async fn publish_for(
         &self,
-        context: &CallContext,
+        (context, gate): (&CallContext, GateWait),
         (source, databases): (&ComponentId, &[String]),
         publication: Publication,
     ) -> Result<Option<Published>, PublishError> {
         let not_allowed = |error: CallError| PublishError::NotAllowed(error.message);
+        let stopped = |error: CallError| PublishError::Other(error.message);
         let subject = subject(&publication)?;
         let desired = self.state.desired();
         let leaving = EgressCall::publish(source, &PRODUCER, &subject, publication.durable);
@@ -56,6 +57,7 @@ impl CallRouter {
         let origin = match sink {
             MessageSink::Mesh => MessageOrigin::Mesh,
             MessageSink::Component => {
+                gate.pass().await.map_err(stopped)?;
                 let Publication { body, durable, .. } = publication;
                 let request = PublishRequest { subject, body, durable };
                 // Boxed to keep each message's future small.
@@ -73,6 +75,7 @@ impl CallRouter {
             self.messenger()?.check(&from, &subject, body).map_err(refused)?;
             return Ok(Some(staged));
         }
+        gate.pass().await.map_err(stopped)?;
         Ok(self.publish(&from, &subject, publication).await?.map(Published::Sent))
     }
 

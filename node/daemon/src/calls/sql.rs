@@ -22,7 +22,7 @@ use wattle_node_providers::sql::{
     CONTRACT, DatabaseLink, Owner, QueriesOnly, RoutedDatabase, ServedDatabases, roll_back,
 };
 use wattle_node_stores::ProviderAccess as _;
-use wattle_runtime::CallContext;
+use wattle_runtime::{CallContext, PendingCommits};
 
 use super::CallRouter;
 use super::grants::{AuthorizedCall, component};
@@ -102,6 +102,12 @@ impl DatabaseLink for LinkedDatabase {
         };
         end_span(span, &reply);
         reply
+    }
+
+    fn run_ahead(&self, transaction: u64, at: NodeId) -> Option<PendingCommits> {
+        // Another node could not tell when its commits are durable.
+        let router = self.router.upgrade().filter(|router| router.state.id() == at)?;
+        router.providers.backends().transactions().run_ahead(transaction)
     }
 }
 

@@ -4,11 +4,12 @@
 //! replaced by a folder that contains a file named after the required version. Version 0.1 then stops before it opens
 //! anything, with an error that names the path.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -42,8 +43,24 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct DataDirLock {
     root: PathBuf,
     held: Mutex<Vec<File>>,
-    /// The release that must still be able to open the folder, while the running program is on trial.
-    fallback: Mutex<Option<Release>>,
+}
+
+/// The locked folders whose program is on trial, each with the release that must still be able to open it.
+static FALLBACKS: Mutex<BTreeMap<PathBuf, Release>> = Mutex::new(BTreeMap::new());
+
+/// Whether a rollback may hand the file at `path`, in a locked folder, to a version before `release`.
+pub fn may_roll_back_before(release: Release, path: &Path) -> bool {
+    fallbacks().iter().any(|(root, fallback)| path.starts_with(root) && *fallback < release)
+}
+
+fn fallbacks() -> MutexGuard<'static, BTreeMap<PathBuf, Release>> {
+    FALLBACKS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Drop for DataDirLock {
+    fn drop(&mut self) {
+        fallbacks().remove(&self.root);
+    }
 }
 
 impl DataDirLock {
@@ -59,11 +76,7 @@ impl DataDirLock {
         };
         let file = opened.with_context(|| format!("can't open {}", path.display()))?;
         match lock_soon(&file) {
-            Ok(()) => Ok(Self {
-                root: root.into(),
-                held: Mutex::new(vec![file]),
-                fallback: Mutex::default(),
-            }),
+            Ok(()) => Ok(Self { root: root.into(), held: Mutex::new(vec![file]) }),
             Err(rustix::io::Errno::WOULDBLOCK) => bail!(
                 "another node runs on the data folder {}; stop it, or name another folder with --data",
                 root.display()
@@ -74,19 +87,19 @@ impl DataDirLock {
 
     /// Checks the folder's formats, and holds back those that `fallback` can't read.
     pub(super) fn begin_trial(&self, fallback: Release) -> Result<()> {
-        *self.fallback.lock().unwrap_or_else(PoisonError::into_inner) = Some(fallback);
+        fallbacks().insert(self.root.clone(), fallback);
         formats::read(&self.root).map(drop)
     }
 
     /// Allows and records the formats of this release, which has proven itself.
     pub fn end_trial(&self) -> Result<()> {
-        *self.fallback.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        fallbacks().remove(&self.root);
         formats::check(&self.root)
     }
 
     /// Whether the running program may still be rolled back.
     pub fn is_on_trial(&self) -> bool {
-        self.fallback.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        fallbacks().contains_key(&self.root)
     }
 
     /// Makes versions before `release` refuse the folder. Call it before writing anything that they can't read.
@@ -116,8 +129,7 @@ impl DataDirLock {
         if path.join(name).exists() {
             return Ok(());
         }
-        let fallback = *self.fallback.lock().unwrap_or_else(PoisonError::into_inner);
-        if fallback.is_some_and(|fallback| fallback < release) {
+        if may_roll_back_before(release, &self.root) {
             bail!("this program is on trial, and can't write what the previous one can't read yet");
         }
         let text = "This data folder holds what earlier versions of Wattle can't read.\n";

@@ -8,6 +8,7 @@
 use futures::future::BoxFuture;
 use wattle_contracts::id::Digest;
 use wattle_contracts::provider::{SqlControl, SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_runtime::PendingCommits;
 
 use super::{Databases, RowCollector, Transaction};
 use crate::error::BackendError;
@@ -136,6 +137,10 @@ impl ManagedTransaction {
 }
 
 impl Transaction for ManagedTransaction {
+    fn run_ahead(&mut self) -> Option<PendingCommits> {
+        self.inner.run_ahead()
+    }
+
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(async move {
             match SqlControl::parse(&statement.text) {

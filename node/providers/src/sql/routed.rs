@@ -11,7 +11,9 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlStatement,
 };
-use wattle_runtime::{CallContext, OpenTransaction, SqlDatabase, SqlTransaction, TransactionRoute};
+use wattle_runtime::{
+    CallContext, OpenTransaction, PendingCommits, SqlDatabase, SqlTransaction, TransactionRoute,
+};
 
 /// Timeout for notifying the node of an abandoned transaction, which also ends by itself.
 const ROLL_BACK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +30,9 @@ pub trait DatabaseLink: Clone + Send + Sync + 'static {
         operation: Op,
         at: Option<NodeId>,
     ) -> impl Future<Output = Result<SqlReply, SqlError>> + Send;
+
+    /// See [`SqlTransaction::run_ahead`]. The node `at` has the `transaction` open.
+    fn run_ahead(&self, transaction: u64, at: NodeId) -> Option<PendingCommits>;
 }
 
 /// The database at the end of a link, as a component uses it.
@@ -74,6 +79,10 @@ impl<L: DatabaseLink> TransactionRoute for Pinned<L> {
         operation: Op,
     ) -> impl Future<Output = Result<SqlReply, SqlError>> + Send {
         self.database.ask(context, operation, Some(self.node))
+    }
+
+    fn run_ahead(&self, transaction: u64) -> Option<PendingCommits> {
+        self.database.run_ahead(transaction, self.node)
     }
 
     fn tell(&self, operation: Op) {

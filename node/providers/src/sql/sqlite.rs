@@ -21,7 +21,9 @@ mod read_only;
 mod reading;
 mod reclaim;
 mod replica;
+mod shared_syncs;
 mod statement;
+mod sync_mark;
 mod transfer;
 mod vfs;
 
@@ -37,6 +39,7 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_node_storage::state::StoreGate;
+use wattle_runtime::PendingCommits;
 
 pub(super) use self::applied::{AppliedDatabases, applied_files};
 pub(super) use self::check::{check, count_rows, count_undelivered, is_database, repair};
@@ -141,7 +144,7 @@ impl Databases for SqliteDatabases {
         Box::pin(async move {
             let connection = self.pool(database)?.enter()?.writer().await?;
             let ((), connection) = connection.work(statement::begin).await?;
-            Ok(Box::new(SqliteTransaction(Some(connection))) as Box<dyn Transaction>)
+            Ok(Box::new(SqliteTransaction::new(connection)) as Box<dyn Transaction>)
         })
     }
 
@@ -232,26 +235,44 @@ impl Databases for SqliteDatabases {
     }
 }
 
-/// A transaction on a connection of its own, which is `None` after an error.
-struct SqliteTransaction(Option<InUse>);
+/// A transaction on a connection of its own.
+struct SqliteTransaction {
+    /// `None` after an error.
+    connection: Option<InUse>,
+    /// The earlier commits that it sees, until somebody waits for them.
+    seen: Option<PendingCommits>,
+}
 
 impl SqliteTransaction {
-    fn take(&mut self) -> Result<InUse, SqlError> {
-        let over = || SqlError::new(SqlErrorKind::RolledBack, "the transaction is over");
-        self.0.take().ok_or_else(over)
+    /// The transaction whose snapshot is already fixed on `connection`.
+    fn new(connection: InUse) -> Self {
+        Self { seen: connection.pending_commits(), connection: Some(connection) }
     }
 
-    async fn work(
+    fn take(&mut self) -> Result<InUse, SqlError> {
+        let over = || SqlError::new(SqlErrorKind::RolledBack, "the transaction is over");
+        self.connection.take().ok_or_else(over)
+    }
+
+    async fn work<T: Send + 'static>(
         &mut self,
-        run: impl FnOnce(&Guarded) -> Result<SqlReply, SqlError> + Send + 'static,
-    ) -> Result<SqlReply, SqlError> {
-        let (reply, connection) = self.take()?.work(run).await?;
-        self.0 = Some(connection);
+        run: impl FnOnce(&Guarded) -> Result<T, SqlError> + Send + 'static,
+    ) -> Result<T, SqlError> {
+        let connection = self.take()?;
+        if let Some(seen) = self.seen.take() {
+            seen.durable().await?;
+        }
+        let (reply, connection) = connection.work(run).await?;
+        self.connection = Some(connection);
         Ok(reply)
     }
 }
 
 impl Transaction for SqliteTransaction {
+    fn run_ahead(&mut self) -> Option<PendingCommits> {
+        self.seen.take()
+    }
+
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(self.work(move |connection| statement::run(connection, &statement)))
     }
@@ -274,16 +295,14 @@ impl Transaction for SqliteTransaction {
                     })
                     .map_err(statement::explain)
             };
-            let (fingerprint, connection) = self.take()?.work(read).await?;
-            self.0 = Some(connection);
-            Ok(Some(fingerprint))
+            self.work(read).await.map(Some)
         })
     }
 
     fn end(mut self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
         Box::pin(async move {
             let end = move |connection: &_| statement::end(connection, commit);
-            self.take()?.end(end).await
+            self.take()?.finish(end).await
         })
     }
 }
@@ -291,7 +310,7 @@ impl Transaction for SqliteTransaction {
 /// Rolls back on a blocking thread, since that may take a moment.
 impl Drop for SqliteTransaction {
     fn drop(&mut self) {
-        if let (Some(connection), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+        if let (Some(connection), Ok(runtime)) = (self.connection.take(), Handle::try_current()) {
             runtime.spawn_blocking(move || drop(connection));
         }
     }

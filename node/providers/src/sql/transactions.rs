@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_runtime::PendingCommits;
 
 use super::Transaction;
 
@@ -73,6 +74,11 @@ impl Transactions {
         let ended = CancellationToken::new();
         table.insert(id, Open { owner, until, transaction: Some(transaction), timer, ended });
         Ok(id)
+    }
+
+    /// See [`Transaction::run_ahead`]. Only the owner of the transaction `id`, on this node, may call it.
+    pub fn run_ahead(&self, id: u64) -> Option<PendingCommits> {
+        self.0.lock().get_mut(&id)?.transaction.as_mut()?.run_ahead()
     }
 
     /// Runs a statement in the transaction `id` of `owner`. An error ends it, unless the statement is

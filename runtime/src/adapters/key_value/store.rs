@@ -22,7 +22,7 @@ impl<'a, 's> Store<'a, 's> {
         caller: &'a mut Caller<'s>,
         name: String,
     ) -> Result<Handle> {
-        let (context, actor) = caller.outbound()?;
+        let (context, actor) = caller.outbound().await?;
         match Bucket::open(&actor, &context, name).await {
             // The component has no link. Spin reports a store that is not granted as denied.
             Err(KeyValueError::NoSuchStore) => Err(KeyValueError::AccessDenied.into()),
@@ -41,7 +41,7 @@ impl<'a, 's> Store<'a, 's> {
         operation: Op,
         read: fn(KeyValueReply) -> Option<T>,
     ) -> Result<T> {
-        let context = self.caller.with(State::outbound)??;
+        let context = self.caller.with(State::outbound)??.pass().await?;
         Ok(self.bucket.execute(&context, operation, read).await?)
     }
 

@@ -76,7 +76,7 @@ fn batch<E: From<SqlError> + Send + 'static>(
     };
     let mut statements = Vec::new();
     for statement in split {
-        state.outbound()?;
+        _ = state.outbound()?;
         statements.push(SqlStatement::change(statement.text, Vec::new()));
     }
     connection.queue(state, script.len(), |call, turn| async move {

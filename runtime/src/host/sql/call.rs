@@ -70,19 +70,19 @@ impl State {
         let opened =
             SqlRequest::check_name(name).and_then(|()| actor.host_services.sql(&actor.id, name));
         let database = opened.inspect_err(|error| self.context().note_sql(error))?;
-        Ok(Arc::new(Session::new(database, name)))
+        Ok(Arc::new(Session::new(self.gate().guard(database), name)))
     }
 
     /// Counts an outbound call on `session`.
     pub(crate) fn sql_call(&mut self, session: Arc<Session>) -> Result<SqlCall, CallError> {
         let inbox = self.transactions().inbox.clone();
         let inbox = inbox.filter(|inbox| *inbox.database == *session.name);
-        let context =
+        let outbound =
             if inbox.is_some() { self.outbound_in_transaction() } else { self.outbound() }?;
         if session.transaction().is_none() {
             self.transactions().make_newest(&session);
         }
-        Ok(SqlCall { context, session, inbox })
+        Ok(SqlCall { context: outbound.for_databases(), session, inbox })
     }
 
     /// The open transactions of this call, each with the name of its database, the newest last.

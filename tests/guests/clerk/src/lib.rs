@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `begin`, `commit`, `roll-back`, `drop` | begins or ends the transaction |
 //! | `publish SUBJECT BODY` | publishes a durable message; `|` in the body becomes `;` |
+//! | `print TEXT` | writes a line to the standard output |
 //! | `leak` | returns without closing the connection |
 //! | any other | is run as SQL, in the transaction if one is open |
 //!
@@ -29,6 +30,10 @@ impl Script for Clerk {
             if let Some((subject, body)) = message {
                 let id = publish_durable(subject, body.replace('|', ";").as_bytes());
                 ids.push(name(&id.map_err(describe)?));
+                continue;
+            }
+            if let Some(text) = step.strip_prefix("print ") {
+                println!("{text}");
                 continue;
             }
             let done = match (step, open.take()) {

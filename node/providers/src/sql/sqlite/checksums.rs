@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use wattle_node_local::data_dir::open_private;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::log::{self, FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
+use super::log::{FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
+use super::sync_mark;
 
 /// Wattle's databases have SQLite's default page size. Pages of another size get no checksums.
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -149,8 +150,9 @@ impl PageChecksums {
 }
 
 /// The checksums of the pages in a log, by frame, shared by its connections. SQLite verifies its own only in a recovery.
-#[derive(Default)]
 pub(super) struct LogChecksums {
+    /// Open for reading.
+    pub(super) file: File,
     frames: Mutex<Vec<Option<NonZeroU64>>>,
     was_sound: OnceLock<bool>,
 }
@@ -166,10 +168,13 @@ impl LogChecksums {
         let mut logs = LOGS.lock();
         logs.retain(|_, log| log.strong_count() > 0);
         let known = logs.entry((metadata.dev(), metadata.ino())).or_default();
-        let log = known.upgrade().unwrap_or_default();
+        let log = known.upgrade().unwrap_or_else(|| {
+            Arc::new(Self { file, frames: Mutex::default(), was_sound: OnceLock::new() })
+        });
         *known = Arc::downgrade(&log);
         drop(logs);
-        let is_sound = *log.was_sound.get_or_init(|| log::is_sound(file).unwrap_or(false));
+        let is_sound =
+            *log.was_sound.get_or_init(|| sync_mark::recover(path, &log.file).unwrap_or(false));
         if is_sound { Ok(log) } else { Err(ErrorKind::InvalidData.into()) }
     }
 

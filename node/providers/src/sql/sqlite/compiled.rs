@@ -15,6 +15,10 @@ const MAX_CACHED_TEXT: usize = 4096;
 /// tracks pragmas, drops and temporary objects.
 const CACHED_VERBS: [&str; 6] = ["select", "insert", "update", "delete", "replace", "with"];
 
+/// The start of the node's own statement that precedes each message of a transaction. It is cached too: the authorizer
+/// tracks nothing in it.
+const OWN_TABLE: &str = "CREATE TABLE IF NOT EXISTS wattle_outbox (";
+
 /// A compiled statement.
 pub(super) enum Compiled<'c> {
     Cached(CachedStatement<'c>),
@@ -69,7 +73,8 @@ fn is_cacheable(text: &str) -> bool {
     let text = text.strip_suffix(';').unwrap_or(text);
     let verb = text.split_ascii_whitespace().next().unwrap_or_default();
     text.len() <= MAX_CACHED_TEXT
-        && CACHED_VERBS.iter().any(|cached| verb.eq_ignore_ascii_case(cached))
+        && (CACHED_VERBS.iter().any(|cached| verb.eq_ignore_ascii_case(cached))
+            || text.starts_with(OWN_TABLE))
         && !text.contains(';')
         // The cache trims all of Unicode's spaces, which SQLite takes for part of a name.
         && !text.ends_with(char::is_whitespace)

@@ -22,6 +22,7 @@ use super::counters::Counters;
 use super::foreign_keys::ForeignKeys;
 use super::quota::{Quota, heap};
 use super::replica::{LogStart, View};
+use super::shared_syncs::{Deferral, SharedSyncs};
 
 /// Timeout of a statement's wait for other writers.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,7 +42,7 @@ const MAX_ROW: i32 = (SqlRows::MAX_BYTES + (1 << 20)) as i32;
 /// Number of compiled statements that a connection keeps.
 const CACHED_STATEMENTS: usize = 32;
 
-/// The pragmas of each connection. A write is durable when its statement completes.
+/// The pragmas of each connection. A commit syncs the log, unless it [shares that](super::shared_syncs).
 const SETTINGS: &str =
     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON";
 
@@ -78,6 +79,7 @@ pub(super) struct Guarded {
     turn: Cell<Option<OwnedSemaphorePermit>>,
     /// The last limits of [`Self::leave_room`], in pages: of the database, and of its log.
     limits: Cell<(u64, u64)>,
+    syncs: Option<Arc<SharedSyncs>>,
 }
 
 /// The state that the authorizer shares with the node.
@@ -156,7 +158,18 @@ impl Guarded {
             reserve,
             turn: Cell::default(),
             limits: Cell::default(),
+            syncs: None,
         })
+    }
+
+    /// Lets its commits leave their syncs to `syncs`, for which its users must then wait.
+    pub(super) fn share_syncs(&mut self, syncs: Arc<SharedSyncs>) {
+        self.syncs = Some(syncs);
+    }
+
+    /// Allows that for the next commit on this thread, until the result is dropped.
+    pub(super) fn defer_sync(&self) -> Option<Deferral> {
+        self.syncs.as_ref().map(Deferral::begin)
     }
 
     /// Keeps the turn to write until the connection is returned.

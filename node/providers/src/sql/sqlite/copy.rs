@@ -39,6 +39,8 @@ impl SqlSnapshot {
         connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN").map_err(explain)?;
         // The first read fixes the snapshot.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
+        // It may have commits whose callers are still waiting for the disk.
+        super::sync_mark::sync_if_marked(source.path())?;
         Ok(Self { connection, _source: source })
     }
 

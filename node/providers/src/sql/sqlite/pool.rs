@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_storage::state::{GatePass, StoreGate, StoreSealed};
+use wattle_runtime::PendingCommits;
 
 use super::check::{damaged, is_damage};
 use super::connection::{BUSY_TIMEOUT, Guarded};
@@ -21,6 +22,7 @@ use super::handoff::Handoff;
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 use super::replica::View;
+use super::shared_syncs::SharedSyncs;
 
 /// Maximum number of connections. One writes at a time, while the others read.
 pub(super) const MAX_CONNECTIONS: usize = 8;
@@ -30,9 +32,6 @@ const MAX_OPERATOR_CONNECTIONS: usize = 4;
 
 /// Timeout of the wait for a free connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum time for which a writer that has committed lets the next one go first.
-const MAX_GIVE_WAY_TIME: Duration = Duration::from_millis(1);
 
 /// The time for which an operator's query may hold up a move or a handover, and with it the app's requests.
 const DRAIN_GRACE: Duration = Duration::from_millis(100);
@@ -54,8 +53,8 @@ pub(super) struct Pool {
     /// Number of times that the waiting writers were dismissed.
     dismissals: AtomicU64,
     handoff: Arc<Handoff>,
-    /// Signals that the writer with the turn has begun its last step, in which it waits for the disk.
-    finishing: Notify,
+    /// Unused on a view, whose log is never synced.
+    syncs: Arc<SharedSyncs>,
     quota: Arc<Quota>,
     /// Wakes the task that returns free space.
     written: Arc<Notify>,
@@ -121,6 +120,7 @@ impl Pool {
     ) -> Arc<Self> {
         Arc::new(Self {
             quota: Quota::new(&path),
+            syncs: SharedSyncs::new(&path),
             path,
             view,
             gate,
@@ -130,7 +130,6 @@ impl Pool {
             writers: Arc::new(Semaphore::new(1)),
             dismissals: AtomicU64::new(0),
             handoff: Arc::default(),
-            finishing: Notify::new(),
             written: Arc::default(),
             opening: Mutex::default(),
             is_read_only,
@@ -140,6 +139,11 @@ impl Pool {
     /// The database's file.
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    #[cfg(test)]
+    pub(super) fn syncs(&self) -> &Arc<SharedSyncs> {
+        &self.syncs
     }
 
     /// Whether its view is closed, so that no connection works any more.
@@ -200,7 +204,10 @@ impl Pool {
         let is_lost = *is_set_up && self.view.is_none() && !self.path.try_exists()?;
         anyhow::ensure!(!is_lost, "its file is missing; see: wattle store check");
 
-        let connection = Guarded::open(&self.path)?;
+        let mut connection = Guarded::open(&self.path)?;
+        if self.view.is_none() {
+            connection.share_syncs(Arc::clone(&self.syncs));
+        }
         *is_set_up = true;
         Ok(connection)
     }
@@ -239,6 +246,9 @@ impl Access {
 
     /// A connection with the turn to write. Writers get it in the order of their arrival, and hold no connection until then.
     pub(super) async fn writer(&self) -> Result<InUse, SqlError> {
+        if self.pool.writers.available_permits() == 0 {
+            self.pool.syncs.note_waiting_writer();
+        }
         let Ok(Ok(turn)) = timeout(BUSY_TIMEOUT, self.writers().acquire_owned()).await else {
             return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
         };
@@ -281,7 +291,8 @@ impl InUse {
         result.await.unwrap_or_else(|_| Err(aborted()))
     }
 
-    /// Like [`Self::work`], for the last step: the blocking thread returns the connection.
+    /// Like [`Self::work`], for the last step: the blocking thread returns the connection. The outcome then waits until all
+    /// commits that it may have made or seen are durable.
     pub(super) async fn finish<T, F>(self, work: F) -> Result<T, SqlError>
     where
         T: Send + 'static,
@@ -296,24 +307,19 @@ impl InUse {
         T: Send + 'static,
         F: FnOnce(&mut Guarded) -> Result<T, SqlError> + Send + 'static,
     {
-        let pool = self.turn.is_some().then(|| Arc::clone(&self.access.pool));
+        // A move of the store waits for the access, and so for the sync.
+        let access = self.access.clone();
         let (result, _waiting) = self.start(Step::Last, |mut own, running| own.run(running, work));
-        pool.iter().for_each(|pool| pool.finishing.notify_waiters());
-        result.await.unwrap_or_else(|_| Err(aborted()))
+        let outcome = result.await.unwrap_or_else(|_| Err(aborted()));
+        if let Some(commits) = access.pool.syncs.pending() {
+            commits.durable().await?;
+        }
+        outcome
     }
 
-    /// Ends a transaction with `work`. If another writer then has the turn, the caller resumes while that one waits for the
-    /// disk, so that the two don't compete for the processor while all further writers wait.
-    pub(super) async fn end<F>(self, work: F) -> Result<(), SqlError>
-    where
-        F: FnOnce(&Guarded) -> Result<(), SqlError> + Send + 'static,
-    {
-        let pool = Arc::clone(&self.access.pool);
-        self.finish(work).await?;
-        if pool.view.is_none() && pool.writers.available_permits() == 0 {
-            _ = timeout(MAX_GIVE_WAY_TIME, pool.finishing.notified()).await;
-        }
-        Ok(())
+    /// The commits so far, unless they are durable.
+    pub(super) fn pending_commits(&self) -> Option<PendingCommits> {
+        self.access.pool.syncs.pending()
     }
 
     fn start<T: Send + 'static>(
@@ -354,7 +360,8 @@ impl InUse {
         let connection = self.connection.insert(connection);
         running.begin(connection.interrupt_handle())?;
         let was_open = !connection.of_component().is_autocommit();
-        let outcome = work(connection);
+        let mended = if was_open { Ok(()) } else { pool.syncs.mend(connection) };
+        let outcome = mended.and_then(|()| work(connection));
         running.end();
 
         // Nothing can have committed while a transaction has held the write lock.

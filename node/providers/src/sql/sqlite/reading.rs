@@ -29,7 +29,7 @@ impl ReadTransaction {
         };
         let (_, connection) = Arc::clone(&pool).take_for_operator().await?.work(begin).await?;
         let eviction = async move { pool.eviction().await }.boxed().shared();
-        Ok(Self { inner: SqliteTransaction(Some(connection)), eviction })
+        Ok(Self { inner: SqliteTransaction::new(connection), eviction })
     }
 }
 

@@ -98,6 +98,7 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
         connection.foreign_keys().check(connection.of_component())?;
     }
     let _write = commit.then(|| connection.hold_backups());
+    let _deferral = commit.then(|| connection.defer_sync());
     connection.run_cached(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
 }
 

@@ -22,6 +22,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{LogChecksums, PAGE_BYTES, PageChecksums};
 use super::replica::{LogStart, View};
+use super::shared_syncs::Deferral;
 
 const NAME: &CStr = c"wattle-checksums";
 
@@ -312,6 +313,7 @@ unsafe extern "C" fn write(
             }
             (SQLITE_OK, Role::Log(log, _)) => {
                 log.written(offset as u64, bytes);
+                Deferral::note_write(offset as u64, bytes);
                 SQLITE_OK
             }
             (code, _) => code,
@@ -345,6 +347,7 @@ unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
             Role::View(_) => return SQLITE_OK,
             // Each checkpoint begins with this. Its commits are durable through the replicated log.
             Role::Log(_, Some(view)) => return code_of(view.record(), ffi::SQLITE_IOERR_FSYNC),
+            Role::Log(log, None) if Deferral::takes_sync(log) => return SQLITE_OK,
             Role::Database(_) | Role::Log(_, None) => {}
         }
         match (sync_inner(file, flags), role(file)) {

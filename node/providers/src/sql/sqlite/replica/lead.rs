@@ -130,6 +130,12 @@ impl Lead {
         Mark(self.last.lock().0)
     }
 
+    /// Whether a proposal is waiting for its commit.
+    pub(super) fn has_pending_proposal(&self) -> bool {
+        let last = self.last.lock().1.clone();
+        last.is_some_and(|proposal| proposal.now_or_never().is_none())
+    }
+
     /// The last proposal, if it is later than `mark`. Its commit proves all earlier ones, and the leadership since `mark`.
     pub(super) fn proposal_since(&self, mark: Mark) -> Option<Shared<Pending>> {
         let last = self.last.lock();

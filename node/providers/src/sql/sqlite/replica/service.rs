@@ -1,6 +1,7 @@
 //! The databases on the leader: those of the embedded backend, on views, with each reply held back until it is safe.
 //!
-//! A connection, and with it SQLite's write lock, is returned before the wait, so that commits share a round of the log.
+//! A connection, and with it SQLite's write lock, is returned before the wait, so that commits share a round of the log. A
+//! transaction keeps the lock, so it leaves the wait for earlier commits to its caller if that can [hold its outputs back](Transaction::run_ahead).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use futures::future::{BoxFuture, Shared};
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_node_storage::state::GatePass;
+use wattle_runtime::PendingCommits;
 
 use super::lead::{Lead, not_leading};
 use crate::error::BackendError;
@@ -26,6 +28,8 @@ struct LeaderTransaction {
     lead: Arc<Lead>,
     /// Covers all that the transaction reads, since it holds the write lock from its beginning.
     snapshot: Shared<Pending>,
+    /// Its caller waits for the snapshot, so its statements don't.
+    is_ahead: bool,
     _pass: GatePass,
 }
 
@@ -84,7 +88,8 @@ impl Databases for LeaderDatabases {
                 () = self.lead.tenure.ended() => return Err(not_leading()),
             };
             let (lead, snapshot) = (Arc::clone(&self.lead), self.lead.barrier(mark));
-            Ok(Box::new(LeaderTransaction { local, lead, snapshot, _pass }) as Box<dyn Transaction>)
+            Ok(Box::new(LeaderTransaction { local, lead, snapshot, is_ahead: false, _pass })
+                as Box<dyn Transaction>)
         })
     }
 
@@ -161,27 +166,46 @@ impl Databases for LeaderDatabases {
     }
 }
 
+impl LeaderTransaction {
+    /// The snapshot, if a statement must wait for it.
+    fn awaited(&self) -> Option<Shared<Pending>> {
+        (!self.is_ahead).then(|| self.snapshot.clone())
+    }
+}
+
 /// Runs a statement of a transaction, and holds its outcome back until the transaction's `snapshot` is safe.
 async fn while_leading(
     lead: &Lead,
-    snapshot: Shared<Pending>,
+    snapshot: Option<Shared<Pending>>,
     statement: BoxFuture<'_, Result<SqlReply, SqlError>>,
 ) -> Result<SqlReply, SqlError> {
     let outcome = tokio::select! {
         outcome = statement => outcome,
         () = lead.tenure.ended() => return Err(rolled_back()),
     };
-    let is_current = snapshot.await.is_ok() && !lead.tenure.is_over();
-    if is_current { outcome } else { Err(rolled_back()) }
+    if let Some(snapshot) = snapshot {
+        snapshot.await.map_err(|_| rolled_back())?;
+    }
+    if lead.tenure.is_over() { Err(rolled_back()) } else { outcome }
 }
 
 impl Transaction for LeaderTransaction {
+    fn run_ahead(&mut self) -> Option<PendingCommits> {
+        // Without a commit to share, a failover had better roll the transaction back than stop its caller.
+        if !self.lead.has_pending_proposal() {
+            return None;
+        }
+        self.is_ahead = true;
+        let snapshot = self.snapshot.clone();
+        Some(PendingCommits::new(async { snapshot.await.map_err(in_doubt) }))
+    }
+
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
-        Box::pin(while_leading(&self.lead, self.snapshot.clone(), self.local.run(statement)))
+        Box::pin(while_leading(&self.lead, self.awaited(), self.local.run(statement)))
     }
 
     fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
-        Box::pin(while_leading(&self.lead, self.snapshot.clone(), self.local.try_run(statement)))
+        Box::pin(while_leading(&self.lead, self.awaited(), self.local.try_run(statement)))
     }
 
     fn fingerprint(&mut self) -> BoxFuture<'_, Result<Option<Digest>, SqlError>> {
@@ -190,7 +214,7 @@ impl Transaction for LeaderTransaction {
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
         Box::pin(async move {
-            let Self { local, lead, snapshot, _pass } = *self;
+            let Self { local, lead, snapshot, _pass, .. } = *self;
             if lead.tenure.is_over() {
                 return if commit { Err(rolled_back()) } else { Ok(()) };
             }
