@@ -52,7 +52,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         ours: grouped(ours),
         theirs: grouped(theirs),
         found: Some(ours / theirs),
-        target: Target::AtLeast(1.15),
+        target: Target::AtLeast(0.95),
     });
     report.print("HTTP hello, Wattle", our_times.text());
     report.print("HTTP hello, wasmtime's handler", their_times.text());

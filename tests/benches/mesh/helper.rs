@@ -1,6 +1,7 @@
 //! Helper processes for baselines: this program, started in another role.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
@@ -21,7 +22,18 @@ pub(crate) struct Helper {
 impl Helper {
     /// Starts the helper, and waits until it reports that it is ready.
     pub(crate) fn start(role: &str, threads: Threads, argument: Option<&str>) -> Result<Self> {
+        Self::start_with(role, threads, argument, None)
+    }
+
+    /// The same, with a library to `preload`.
+    pub(crate) fn start_with(
+        role: &str,
+        threads: Threads,
+        argument: Option<&str>,
+        preload: Option<&Path>,
+    ) -> Result<Self> {
         let mut process = Command::new(std::env::current_exe()?)
+            .envs(preload.map(|library| ("LD_PRELOAD", library)))
             .args(["--helper", role, threads.word()])
             .args(argument)
             .stdin(Stdio::piped())

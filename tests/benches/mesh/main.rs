@@ -51,6 +51,7 @@ mod report;
 mod sale;
 mod same_node;
 mod sites;
+mod slow_disk;
 mod soak;
 mod sql;
 mod statistics;

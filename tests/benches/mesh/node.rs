@@ -27,6 +27,8 @@ pub(crate) struct Site {
     folder: TempDir,
     wattle: PathBuf,
     publisher: String,
+    /// A library that its nodes preload.
+    pub(crate) preload: Option<PathBuf>,
 }
 
 impl Site {
@@ -41,7 +43,7 @@ impl Site {
         run(Command::new(&wattle).args(["mesh", "init", "--out"]).arg(at("mesh.key")))?;
         let publisher =
             run(Command::new(&wattle).args(["key", "new", "--out"]).arg(at("publisher.key")))?;
-        Ok(Self { wattle, publisher: publisher.trim().into(), folder })
+        Ok(Self { wattle, publisher: publisher.trim().into(), folder, preload: None })
     }
 
     /// Starts a node with the label `role=NAME`, and waits until its API answers.
@@ -92,6 +94,7 @@ impl Site {
             .arg("--mesh-key")
             .arg(self.folder.path().join("mesh.key"))
             .env("WATTLE_LOG", "warn")
+            .envs(self.preload.iter().map(|library| ("LD_PRELOAD", library)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log)?);

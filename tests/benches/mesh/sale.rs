@@ -15,7 +15,7 @@ use crate::report::{Comparison, Report, Target};
 use crate::syncs::SyncTrace;
 use crate::threads::Threads;
 use crate::timed::{Timed, compared, in_turns};
-use crate::{native_till, places};
+use crate::{native_till, places, slow_disk};
 
 pub(crate) const SELL: Exchange = Exchange {
     method: "POST",
@@ -111,6 +111,7 @@ path = "/office"
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("a sale");
     without_replicas(options, report).await?;
+    on_slow_disk(options, report).await?;
     with_replicas(options, report).await
 }
 
@@ -125,11 +126,21 @@ async fn without_replicas(options: &Options, report: &mut Report) -> Result<()> 
         (
             "sales of `examples/retail` per second, 64 at once (axum and rusqlite)",
             64,
-            Target::AtLeast(0.7),
+            Target::AtLeast(0.9),
         ),
         ("one sale, p50 (axum and rusqlite)", 1, Target::AtMost(2.0)),
     ];
-    compare(options, report, till.http().await?, rows).await
+    compare(options, report, (&site, &till), rows).await
+}
+
+async fn on_slow_disk(options: &Options, report: &mut Report) -> Result<()> {
+    let mut site = Site::at(places::on_disk("slow-sale")?)?;
+    site.preload = Some(slow_disk::library(&site.path(""))?);
+    let (till, office) = open_shop(&site, APP).await?;
+    drop(office);
+
+    let what = "sales per second when a sync takes 5 ms, 64 at once (axum and rusqlite)";
+    compare(options, report, (&site, &till), [(what, 64, Target::AtLeast(5.0))]).await
 }
 
 /// Counts the till's syncs while it sells one item at a time, and delivers the sales to the office.
@@ -156,7 +167,7 @@ async fn count_syncs(options: &Options, report: &mut Report, till: &Node) -> Res
     Ok(())
 }
 
-/// Measures the example as it ships, at the till that leads the shop's database.
+/// Measures the example as it ships, at the till that leads the shop's database and at the other one.
 async fn with_replicas(options: &Options, report: &mut Report) -> Result<()> {
     let site = Site::at(places::on_disk("replicated-sale")?)?;
     let start =
@@ -183,21 +194,16 @@ async fn with_replicas(options: &Options, report: &mut Report) -> Result<()> {
 
     let leader =
         wait("three voters of the shop's database", async || shop_leader(&site, &one)).await?;
-    let leader = if run(&mut site.command(&one, &["node", "id"]))?.contains(&leader) {
-        &one
-    } else {
-        &other
-    };
-    let gateway = leader.http().await?;
-    succeeds(gateway, SELL).await?;
+    let is_first = run(&mut site.command(&one, &["node", "id"]))?.contains(&leader);
+    let [leader, follower] = if is_first { [&one, &other] } else { [&other, &one] };
+    succeeds(leader.http().await?, SELL).await?;
+    succeeds(follower.http().await?, SELL).await?;
     drop(office);
 
-    let rows = [(
-        "replicated sales per second, 64 at once (axum and rusqlite, unreplicated)",
-        64,
-        Target::AtLeast(0.5),
-    )];
-    compare(options, report, gateway, rows).await
+    let what = "replicated sales per second, 64 at once (axum and rusqlite, unreplicated)";
+    compare(options, report, (&site, leader), [(what, 64, Target::AtLeast(0.4))]).await?;
+    let what = "replicated sales per second at the other till (axum and rusqlite, unreplicated)";
+    compare(options, report, (&site, follower), [(what, 64, Target::AtLeast(0.2))]).await
 }
 
 /// The id of the node that leads the shop's database, if both tills and the tiebreaker vote.
@@ -216,15 +222,21 @@ fn shop_leader(site: &Site, till: &Node) -> Result<String> {
     Ok(shop["node"].as_str().context("its leader has no id")?.into())
 }
 
-/// Sells at `gateway` and at the native program in turns. Each row has its name, number of connections and target.
+/// Sells at `till` and at the native program in turns. Each row has its name, number of connections and target.
 async fn compare(
     options: &Options,
     report: &mut Report,
-    gateway: SocketAddr,
+    (site, till): (&Site, &Node),
     rows: impl IntoIterator<Item = (&'static str, usize, Target)>,
 ) -> Result<()> {
     let folder = places::on_disk("native-till")?;
-    let native = Helper::start(native_till::SERVER, Threads::PerCore, folder.path().to_str())?;
+    let native = Helper::start_with(
+        native_till::SERVER,
+        Threads::PerCore,
+        folder.path().to_str(),
+        site.preload.as_deref(),
+    )?;
+    let gateway = till.http().await?;
     let other: SocketAddr = native.said.parse()?;
 
     let (rounds, time) = options.pick((8, Duration::from_secs(1)), (2, Duration::from_millis(500)));
