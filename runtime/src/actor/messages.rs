@@ -131,8 +131,10 @@ impl Actor {
             Ok(Err(error)) if error.downcast_ref::<PoolConcurrencyLimitError>().is_some()
         );
         let rejection = seat.state_mut()?.current_message().take().and_then(|it| it.rejection);
+        // After a timeout or a failover, the message was judged by data that may be lost.
+        let is_gate_open = seat.state()?.gate().wait().is_over();
         let outcome = self.outcome(seat, export, called);
-        if let Some(why) = rejection {
+        if let Some(why) = rejection.filter(|_| is_gate_open) {
             let message =
                 Reason::Rejected.with(format!("{} can't handle {what}: {why}", self.id()));
             let error = CallError::new(ErrorKind::Trapped, message);
@@ -152,7 +154,6 @@ impl Actor {
         export: &Export,
         arguments: impl HandlerInput,
     ) -> wasmtime::Result<Result<(), String>> {
-        let instance = seat.instance(self.instances.pre()).await?;
         let gate = seat.watch_gate()?;
         let state = seat.state_mut()?;
         // A reply leaves at once.
@@ -166,18 +167,18 @@ impl Actor {
             GateWait::of(commits).pass().await?;
         }
 
-        let handled = arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await;
+        let handled = match seat.instance(self.instances.pre()).await {
+            Ok(instance) => {
+                arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await
+            }
+            Err(error) => Err(error),
+        };
 
         // A success leaves only through the inbox's commit, which follows those that it has seen. A failure has a text.
         let message = seat.state_mut()?.current_message();
         let is_rejected = message.as_ref().is_some_and(|message| message.rejection.is_some());
         let has_succeeded = matches!(handled, Ok(Ok(()))) && !is_rejected;
-        if let Err(error) = gate.wait_except(inbox.as_ref().filter(|_| has_succeeded)).pass().await
-        {
-            // The message was judged by data that may be lost.
-            *seat.state_mut()?.current_message() = None;
-            return Err(error.into());
-        }
+        gate.wait_except(inbox.as_ref().filter(|_| has_succeeded)).pass().await?;
         handled
     }
 }

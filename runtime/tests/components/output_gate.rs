@@ -240,7 +240,10 @@ async fn only_the_steps_of_the_transaction_itself_precede_the_commits_that_it_ha
 
         let (outcome, events) = host.decide(run(&clerk, script), false).await;
         let error = outcome.unwrap_err();
-        assert!(error.kind == ErrorKind::Unreachable && !error.unprocessed, "{script}: {error}");
+        assert!(
+            error.kind == ErrorKind::Unreachable && !error.is_unprocessed(),
+            "{script}: {error}"
+        );
         assert!(error.message.contains("may be lost"), "{script}: {error}");
         assert_eq!(events, [before, &[]], "{script}");
     }

@@ -7,6 +7,10 @@ use crate::backends::embedded::{DatabaseFormat, FileFormat, StoreFile};
 /// The file in a database's folder. SQLite puts others beside it.
 pub(crate) const FILE: &str = "data.sqlite";
 
+/// The name of its write-ahead log.
+#[cfg(feature = "sqlite")]
+pub(super) const LOG: &str = "data.sqlite-wal";
+
 /// The file beside a database with the checksums of its pages.
 pub(super) const CHECKSUMS: &str = "checksums";
 

@@ -120,7 +120,7 @@ impl Databases for SqliteDatabases {
             let access = self.pool(database)?.enter()?;
             let request = access.clone();
             // Only a compiled statement shows whether it writes.
-            let attempt = move |connection: &Guarded| {
+            let attempt = move |connection: &mut Guarded| {
                 let prepared = statement::prepare(connection, &statement)?;
                 if !prepared.readonly() {
                     let Some(turn) = request.try_turn() else { return Ok(Err(statement)) };
@@ -128,9 +128,10 @@ impl Databases for SqliteDatabases {
                 }
                 statement::run_prepared_alone(connection, prepared, &statement).map(Ok)
             };
-            let statement = match access.reader().await?.finish(attempt).await? {
-                Ok(reply) => return Ok(reply),
-                Err(statement) => statement,
+            let statement = match access.reader().await?.finish_unsynced(attempt).await {
+                Ok(Err(statement)) => statement,
+                Ok(Ok(reply)) => return access.until_durable().await.map(|()| reply),
+                Err(error) => return access.until_durable().await.and(Err(error)),
             };
             let run = move |connection: &_| statement::run_alone(connection, &statement);
             access.writer().await?.finish(run).await

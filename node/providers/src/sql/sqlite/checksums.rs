@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use wattle_node_local::data_dir::open_private;
@@ -154,7 +154,8 @@ pub(super) struct LogChecksums {
     /// Open for reading.
     pub(super) file: File,
     frames: Mutex<Vec<Option<NonZeroU64>>>,
-    was_sound: OnceLock<bool>,
+    /// Known once it has been recovered.
+    was_sound: Mutex<Option<bool>>,
 }
 
 /// The open logs, by device and inode.
@@ -169,12 +170,16 @@ impl LogChecksums {
         logs.retain(|_, log| log.strong_count() > 0);
         let known = logs.entry((metadata.dev(), metadata.ino())).or_default();
         let log = known.upgrade().unwrap_or_else(|| {
-            Arc::new(Self { file, frames: Mutex::default(), was_sound: OnceLock::new() })
+            Arc::new(Self { file, frames: Mutex::default(), was_sound: Mutex::default() })
         });
         *known = Arc::downgrade(&log);
         drop(logs);
-        let is_sound =
-            *log.was_sound.get_or_init(|| sync_mark::recover(path, &log.file).unwrap_or(false));
+
+        let is_sound = {
+            let mut was_sound = log.was_sound.lock();
+            let is_sound = was_sound.map_or_else(|| sync_mark::recover(path), Ok)?;
+            *was_sound.insert(is_sound)
+        };
         if is_sound { Ok(log) } else { Err(ErrorKind::InvalidData.into()) }
     }
 

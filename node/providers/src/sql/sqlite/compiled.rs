@@ -15,9 +15,8 @@ const MAX_CACHED_TEXT: usize = 4096;
 /// tracks pragmas, drops and temporary objects.
 const CACHED_VERBS: [&str; 6] = ["select", "insert", "update", "delete", "replace", "with"];
 
-/// The start of the node's own statement that precedes each message of a transaction. It is cached too: the authorizer
-/// tracks nothing in it.
-const OWN_TABLE: &str = "CREATE TABLE IF NOT EXISTS wattle_outbox (";
+/// The start of another cached statement, which precedes each message in a transaction. It mostly does nothing.
+const CREATE_IF_MISSING: &str = "CREATE TABLE IF NOT EXISTS ";
 
 /// A compiled statement.
 pub(super) enum Compiled<'c> {
@@ -74,7 +73,7 @@ fn is_cacheable(text: &str) -> bool {
     let verb = text.split_ascii_whitespace().next().unwrap_or_default();
     text.len() <= MAX_CACHED_TEXT
         && (CACHED_VERBS.iter().any(|cached| verb.eq_ignore_ascii_case(cached))
-            || text.starts_with(OWN_TABLE))
+            || text.starts_with(CREATE_IF_MISSING))
         && !text.contains(';')
         // The cache trims all of Unicode's spaces, which SQLite takes for part of a name.
         && !text.ends_with(char::is_whitespace)

@@ -13,6 +13,8 @@ use wattle_node_local::data_dir::open_private;
 use super::check::{damaged, is_damage};
 use super::checksums::PAGE_BYTES;
 use super::replica::Source;
+use super::shared_syncs::SharedSyncs;
+use crate::sql::files::LOG;
 
 /// Maximum wait for a database that nobody can read, for example during its recovery after a crash.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +42,7 @@ impl SqlSnapshot {
         // The first read fixes the snapshot.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
         // It may have commits whose callers are still waiting for the disk.
-        super::sync_mark::sync_if_marked(source.path())?;
+        SharedSyncs::of(source.path()).block_until_durable()?;
         Ok(Self { connection, _source: source })
     }
 
@@ -112,7 +114,7 @@ pub(super) fn empty_log(file: &Path) -> Result<()> {
     let is_busy: bool =
         connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))?;
     ensure!(!is_busy, "it is still in use");
-    Ok(File::open(file.with_file_name(format!("{}-wal", super::FILE)))?.sync_all()?)
+    Ok(File::open(file.with_file_name(LOG))?.sync_all()?)
 }
 
 /// Runs SQLite's integrity check on a database that is not in use.

@@ -120,7 +120,7 @@ impl Pool {
     ) -> Arc<Self> {
         Arc::new(Self {
             quota: Quota::new(&path),
-            syncs: SharedSyncs::new(&path),
+            syncs: SharedSyncs::of(&path),
             path,
             view,
             gate,
@@ -139,11 +139,6 @@ impl Pool {
     /// The database's file.
     pub(super) fn path(&self) -> &Path {
         &self.path
-    }
-
-    #[cfg(test)]
-    pub(super) fn syncs(&self) -> &Arc<SharedSyncs> {
-        &self.syncs
     }
 
     /// Whether its view is closed, so that no connection works any more.
@@ -267,6 +262,14 @@ impl Access {
         self.writers().try_acquire_owned().ok().filter(|_| !self.is_dismissed())
     }
 
+    /// Waits until all commits so far are durable.
+    pub(super) async fn until_durable(&self) -> Result<(), SqlError> {
+        match self.pool.syncs.pending() {
+            Some(commits) => commits.durable().await,
+            None => Ok(()),
+        }
+    }
+
     fn is_dismissed(&self) -> bool {
         self.dismissals != self.pool.dismissals.load(Ordering::Acquire)
     }
@@ -309,12 +312,18 @@ impl InUse {
     {
         // A move of the store waits for the access, and so for the sync.
         let access = self.access.clone();
+        let outcome = self.finish_unsynced(work).await;
+        access.until_durable().await.and(outcome)
+    }
+
+    /// Like [`Self::finish_mut`], without the wait. The outcome may be revealed only after [`Access::until_durable`].
+    pub(super) async fn finish_unsynced<T, F>(self, work: F) -> Result<T, SqlError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Guarded) -> Result<T, SqlError> + Send + 'static,
+    {
         let (result, _waiting) = self.start(Step::Last, |mut own, running| own.run(running, work));
-        let outcome = result.await.unwrap_or_else(|_| Err(aborted()));
-        if let Some(commits) = access.pool.syncs.pending() {
-            commits.durable().await?;
-        }
-        outcome
+        result.await.unwrap_or_else(|_| Err(aborted()))
     }
 
     /// The commits so far, unless they are durable.

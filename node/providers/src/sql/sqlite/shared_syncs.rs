@@ -10,9 +10,11 @@
 //! after the last one is synced.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -26,6 +28,7 @@ use super::connection::Guarded;
 use super::log::LogPosition;
 use super::statement::explain;
 use super::sync_mark;
+use crate::sql::files::LOG;
 
 /// The first release that reads the mark.
 const FIRST_WITH_MARK: Release = (0, 4);
@@ -41,6 +44,12 @@ const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a log could not be marked, as on a file system without extended attributes.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// The interval at which a blocked thread looks for its sync.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// By the files of their databases. One file has two pools while its provider is reopened.
+static ALL: Mutex<BTreeMap<PathBuf, Weak<SharedSyncs>>> = Mutex::new(BTreeMap::new());
+
 thread_local! {
     static COMMIT: RefCell<Option<Commit>> = const { RefCell::new(None) };
 }
@@ -52,6 +61,8 @@ pub(super) struct SharedSyncs {
     /// Wakes the thread.
     deferred: Condvar,
     progress: watch::Sender<Progress>,
+    /// Held during [`Self::mend`], or a late one would clear a later failure.
+    mending: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -87,12 +98,20 @@ struct Commit {
 }
 
 impl SharedSyncs {
-    pub(super) fn new(database: &Path) -> Arc<Self> {
-        Arc::new(Self {
-            database: database.to_owned(),
-            state: Mutex::default(),
-            deferred: Condvar::new(),
-            progress: watch::Sender::default(),
+    /// Those of the `database` file.
+    pub(super) fn of(database: &Path) -> Arc<Self> {
+        let mut all = ALL.lock();
+        all.retain(|_, syncs| syncs.strong_count() > 0);
+        all.get(database).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let syncs = Arc::new(Self {
+                database: database.to_owned(),
+                state: Mutex::default(),
+                deferred: Condvar::new(),
+                progress: watch::Sender::default(),
+                mending: Mutex::default(),
+            });
+            all.insert(database.to_owned(), Arc::downgrade(&syncs));
+            syncs
         })
     }
 
@@ -126,28 +145,33 @@ impl SharedSyncs {
         }))
     }
 
+    /// Blocks until all commits so far are durable.
+    pub(super) fn block_until_durable(&self) -> Result<(), SqlError> {
+        let Some(commits) = self.pending() else { return Ok(()) };
+        loop {
+            match commits.outcome() {
+                Some(outcome) => return outcome,
+                None => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
     /// After a failed sync, copies the log into the database. Blocks. `connection` has no transaction open.
     ///
     /// Another sync would not do: the kernel may have dropped the writes that failed, and would report success.
     pub(super) fn mend(&self, connection: &Guarded) -> Result<(), SqlError> {
+        let _alone = self.mending.lock();
         let Some(failure) = self.progress.borrow().failure.clone() else { return Ok(()) };
-        let (deferred, log) = {
-            let state = self.state.lock();
-            (state.deferred, state.log.clone())
-        };
+        let deferred = self.state.lock().deferred;
 
         let is_busy = connection.number("PRAGMA wal_checkpoint(TRUNCATE)").map_err(explain)? != 0;
         // A recovery must not replay a part of the old log.
-        if is_busy || log.is_some_and(|log| log.file.sync_all().is_err()) {
+        let sync = || File::open(self.database.with_file_name(LOG))?.sync_all();
+        if is_busy || sync().is_err() {
             return Err(failure);
         }
 
-        self.progress.send_modify(|progress| {
-            // Another request may have mended it, and the log may have failed again.
-            if progress.synced < deferred {
-                *progress = Progress { synced: deferred, failure: None };
-            }
-        });
+        self.progress.send_replace(Progress { synced: deferred, failure: None });
         let _state = self.state.lock();
         self.deferred.notify_one();
         Ok(())
@@ -205,6 +229,7 @@ impl SharedSyncs {
             };
             if has_failed && Arc::strong_count(self) == 1 {
                 // The database is closed, so nobody will mend it.
+                state.log = None;
                 return false;
             }
             if !has_failed && synced == state.deferred && !is_ahead(state.crowded_until) {

@@ -4,7 +4,7 @@
 //! up to where the log was synced. It is an extended attribute, so it is deleted with its log, and the log stays SQLite's.
 
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
@@ -31,32 +31,22 @@ pub(super) fn clear(log: &File) -> io::Result<()> {
     log.sync_all()
 }
 
-/// Returns whether the `log` at `path` is sound. If a crash has left its mark, it becomes an ordinary log again.
-pub(super) fn recover(path: &Path, log: &File) -> io::Result<bool> {
-    let mark = read(log);
-    let scan = LogScan::of(log)?;
-    if !scan.is_sound(mark) {
-        return Ok(false);
-    }
+/// Returns whether the log at `path` is sound. If a crash has left its mark, it becomes an ordinary log again. An error is
+/// one of that change, and says nothing about the log.
+pub(super) fn recover(path: &Path) -> io::Result<bool> {
+    // A process that is still sharing syncs holds the lock. It is taken before the scan, which would otherwise get stale.
+    let log = &File::open(path)?;
+    let is_abandoned = read(log).is_some() && log.try_lock().is_ok();
 
-    // A process that is still sharing syncs holds the lock.
-    if mark.is_some() && log.try_lock().is_ok() {
-        let cleared = drop_torn_end(path, &scan).and_then(|()| clear(log));
-        log.unlock()?;
-        cleared?;
+    let mark = read(log);
+    let Some(scan) = LogScan::of(log).ok().filter(|scan| scan.is_sound(mark)) else {
+        return Ok(false);
+    };
+    if is_abandoned && mark.is_some() {
+        drop_torn_end(path, &scan)?;
+        clear(log)?;
     }
     Ok(true)
-}
-
-/// Syncs the log of the `database` file, if that may have commits that are not on the disk.
-pub(super) fn sync_if_marked(database: &Path) -> io::Result<()> {
-    let mut path = database.as_os_str().to_owned();
-    path.push("-wal");
-    match File::open(path) {
-        Ok(log) if read(&log).is_some() => log.sync_data(),
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// Without the mark, the torn commits would count as damage. The sync also covers commits that only the cache has, after

@@ -16,7 +16,6 @@ use crate::sql::sqlite::SqliteDatabases;
 use crate::sql::sqlite::fixture::{execute, value};
 use crate::sql::sqlite::log::LogScan;
 
-const LOG: &str = "data.sqlite-wal";
 const COUNT: &str = "SELECT count(*) FROM sales";
 
 /// Long enough for a statement that does not wait for its sync.
@@ -32,8 +31,8 @@ impl Shop {
     async fn new(files: &Path) -> Self {
         let databases = SqliteDatabases::new(files);
         databases.run("default", execute("CREATE TABLE sales (item)", &[])).await.unwrap();
-        let syncs = Arc::clone(databases.pool("default").unwrap().syncs());
-        Self { databases, folder: files.join("default"), syncs }
+        let folder = files.join("default");
+        Self { databases, syncs: SharedSyncs::of(&folder.join(FILE)), folder }
     }
 
     async fn sell(&self) -> Result<(), SqlError> {
@@ -92,12 +91,14 @@ async fn only_a_caller_that_runs_ahead_sees_a_commit_before_its_sync() {
     assert_eq!(commits.outcome(), None);
     drop(ahead);
 
+    let reopened = SqliteDatabases::new(root.path());
     let mut writer = shop.databases.begin("default").await.unwrap();
     let mut reader = shop.databases.begin_read("default").await.unwrap().unwrap();
     let mut reads = pin!(futures::future::select_all([
         writer.run(execute(COUNT, &[])),
         reader.run(execute(COUNT, &[])),
         shop.databases.run("default", execute(COUNT, &[])),
+        reopened.run("default", execute(COUNT, &[])),
         // An error tells something too.
         shop.databases.run("default", execute("SELECT * FROM missing", &[])),
     ]));
@@ -108,7 +109,7 @@ async fn only_a_caller_that_runs_ahead_sees_a_commit_before_its_sync() {
     commits.durable().await.unwrap();
     let (first, _, others) = reads.await;
     let outcomes = join_all(others).await;
-    assert_eq!(outcomes.iter().chain([&first]).filter(|outcome| outcome.is_ok()).count(), 3);
+    assert_eq!(outcomes.iter().chain([&first]).filter(|outcome| outcome.is_ok()).count(), 4);
 }
 
 #[tokio::test]
@@ -125,6 +126,8 @@ async fn after_a_failed_sync_nothing_is_served_until_the_log_is_in_the_database(
         error.kind == SqlErrorKind::Unavailable && error.why.contains("may have been"),
         "{error}"
     );
+
+    assert!(shop.databases.snapshot().await.is_err());
 
     assert_eq!(count(&shop.databases).await, Ok(SqlValue::Integer(1)));
     assert_eq!(fs::metadata(shop.folder.join(LOG)).unwrap().len(), 0);
