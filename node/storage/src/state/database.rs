@@ -63,7 +63,7 @@ struct Inner {
 }
 
 impl Database {
-    /// Opens or creates the database. After a crash, it has the state of the last commit.
+    /// Opens or creates the database. After a crash, it has the state of the last commit. Any tail in its folder counts as its own.
     pub fn open(path: &Path) -> Result<Self> {
         Self::open_on(path, Reserve::of(path))
     }

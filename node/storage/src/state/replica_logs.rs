@@ -133,7 +133,8 @@ impl ReplicaLogs {
             let base = meta.base.position.index;
             let end = newest.first().map_or(last + 1, |entry| entry.position.index);
             let read = super::catch_damage(|| {
-                let (first, end) = (entry_key(&storage, base + 1), entry_key(&storage, end));
+                let first = entry_key(&storage, base + 1);
+                let end = entry_key(&storage, end);
                 let rows = table.range::<&str>(&*first..&*end)?;
                 let older = rows.map(|row| Ok(wire::decode::<Entry>(row?.1.value())?));
                 older.chain(newest.into_iter().map(Ok)).collect::<Result<Vec<_>>>()
@@ -208,7 +209,8 @@ impl ReplicaLogs {
 
     /// Deletes the log and the metadata of a replica.
     pub async fn delete(&self, storage: &ComponentId) -> Result<()> {
-        let (first, end) = (format!("{storage}\0"), format!("{storage}\x01"));
+        let first = format!("{storage}\0");
+        let end = format!("{storage}\x01");
         let delete = move |transaction: &WriteTransaction| {
             Ok(transaction
                 .open_table(REPLICAS)?
@@ -242,7 +244,8 @@ pub(super) fn lose_tail(transaction: &WriteTransaction) -> Result<()> {
         if meta.standing == Standing::Member {
             tracing::error!(store = %name.instance(), "the end of the replica's log is lost");
             let storage = name.storage.to_string();
-            let (first, end) = (entry_key(&storage, 0), entry_key(&storage, u64::MAX));
+            let first = entry_key(&storage, 0);
+            let end = entry_key(&storage, u64::MAX);
             table.retain_in::<&str, _>(&*first..&*end, |_, _| false)?;
 
             let Saved { meta, .. } = meta.without_log();
@@ -263,7 +266,8 @@ fn log_write(write: Routine) -> Option<LogWrite> {
 fn heads(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
 ) -> Result<Vec<(ReplicaName, Meta)>> {
-    let (mut found, mut from) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut from = String::new();
     while let Some(row) = table.range::<&str>(&*from..)?.next().transpose()? {
         let storage = row.0.value().split('\0').next().unwrap_or_default().to_owned();
         if let Some(head) = table.get(&*head_key(&storage))? {

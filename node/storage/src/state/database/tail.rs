@@ -21,10 +21,9 @@ use redb::{
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::wire;
-use wattle_node_local::data_dir::DataDirLock;
+use wattle_node_local::data_dir::{DATABASE_TAIL, DataDirLock};
 
 use super::file::DatabaseFile;
-use super::rebuild::damaged_copy;
 use super::tail_file::{self, TailFile};
 use super::tail_format::Found;
 use super::verified::catch_damage;
@@ -69,7 +68,7 @@ impl Routine {
 }
 
 /// See [`Routine::subject`].
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::state) enum Subject {
     Log(ComponentId),
     Note(String),
@@ -103,16 +102,17 @@ pub(super) struct Tail {
 #[derive(Clone, Default)]
 pub(super) struct SharedTail(Arc<Mutex<Waiting>>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Waiting {
     mark: Mark,
-    writes: BTreeMap<Subject, Routine>,
+    /// Shared, so that a transaction reads them without a copy, and without holding up other threads.
+    writes: Arc<BTreeMap<Subject, Routine>>,
 }
 
 impl Tail {
     /// Reads the tail that a crash has left. That needs no room on the disk, unless it is damaged.
     pub(super) fn recover(database: &DatabaseFile) -> Result<Self> {
-        let path = database.path().with_added_extension("tail");
+        let path = database.path().with_file_name(DATABASE_TAIL);
         // A damaged page counts as no mark, and any records then as lost.
         let read = catch_damage(|| mark_in(&database.ensure_open()?.begin_read()?));
         let mark = match read {
@@ -122,15 +122,11 @@ impl Tail {
 
         let mut found = tail_file::read(&path)?;
         // An operator has put the database back, after a start without it.
-        if mark.is_open
-            && found.id() != Some(mark.id)
-            && tail_file::read(&damaged_copy(&path))?.id() == Some(mark.id)
-        {
-            fs::rename(damaged_copy(&path), &path)?;
+        if mark.is_open && found.id() != Some(mark.id) && tail_file::put_back(&path, mark.id)? {
             found = tail_file::read(&path)?;
         }
 
-        let shared = SharedTail(Arc::new(Mutex::new(Waiting { mark, writes: BTreeMap::new() })));
+        let shared = SharedTail(Arc::new(Mutex::new(Waiting { mark, writes: Arc::default() })));
         let mut tail = Self {
             path,
             shared,
@@ -198,10 +194,12 @@ impl Tail {
     }
 
     pub(super) fn note_appended(&mut self, write: Routine) {
-        let writes = &mut self.shared.0.lock().writes;
-        match (writes.get_mut(&write.subject()), write) {
+        let subject = write.subject();
+        let mut waiting = self.shared.0.lock();
+        let writes = Arc::make_mut(&mut waiting.writes);
+        match (writes.get_mut(&subject), write) {
             (Some(Routine::Log(earlier)), Routine::Log(next)) => earlier.merge(*next),
-            (_, write) => _ = writes.insert(write.subject(), write),
+            (_, write) => _ = writes.insert(subject, write),
         }
     }
 
@@ -211,7 +209,7 @@ impl Tail {
         database: &DatabaseFile,
         transaction: &WriteTransaction,
     ) -> Result<Option<Moved>> {
-        let (mark, writes) = self.shared.copy(|_| true);
+        let Waiting { mark, writes } = self.shared.0.lock().clone();
         if writes.is_empty() && self.next_file.is_none() && mark.is_open == self.file.is_some() {
             return Ok(None);
         }
@@ -224,7 +222,7 @@ impl Tail {
         let mut table = transaction.open_table(TAIL)?;
         let saved = saved_mark(&table)?;
         if saved.generation <= mark.generation {
-            writes.iter().try_for_each(|write| write.apply(transaction))?;
+            writes.values().try_for_each(|write| write.apply(transaction))?;
         }
         let next = Mark {
             id: file.as_ref().map_or(mark.id, TailFile::id),
@@ -237,7 +235,7 @@ impl Tail {
 
     pub(super) fn note_committed(&mut self, moved: Option<Moved>) {
         let Some(Moved { mark, file }) = moved else { return };
-        *self.shared.0.lock() = Waiting { mark, writes: BTreeMap::new() };
+        *self.shared.0.lock() = Waiting { mark, writes: Arc::default() };
         self.file = file;
         match &mut self.file {
             Some(file) => file.rewind(),
@@ -271,9 +269,7 @@ impl Tail {
             super::writer::recover(database, &writing, &error);
             catch_damage(write)
         })?;
-        if found.generation().is_some() {
-            fs::rename(&self.path, damaged_copy(&self.path))?;
-        }
+        tail_file::set_aside(&self.path)?;
         self.note_committed(Some(Moved { mark, file: None }));
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Writes and reads the file of the database's [tail](super::tail).
+//! Writes, reads and sets aside the file of the database's [tail](super::tail).
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use wattle_node_local::data_dir::open_private;
 
@@ -12,6 +12,9 @@ use super::tail_format::{BLOCK_BYTES, Found, GROWTH_BYTES, record, record_bytes}
 /// The maximum size of the file, in bytes. A replica flushes its data after half of that, so most entries are compacted
 /// before they would move into the database.
 pub(super) const MAX_BYTES: usize = 16 << 20;
+
+/// The maximum number of files that are set aside.
+const MAX_KEPT: usize = 8;
 
 /// A file that is being written.
 pub(super) struct TailFile {
@@ -91,4 +94,40 @@ pub(super) fn read(path: &Path) -> io::Result<Found> {
     let mut bytes = Vec::new();
     file.take(MAX_BYTES as u64).read_to_end(&mut bytes)?;
     Ok(Found(bytes))
+}
+
+/// Moves the file at `path` to a free name, if it has any content. Without a free name, it stays, and will be overwritten.
+pub(super) fn set_aside(path: &Path) -> io::Result<()> {
+    if read(path)?.id().is_none() {
+        return Ok(());
+    }
+    for kept in kept_paths(path) {
+        if !kept.try_exists()? {
+            fs::rename(path, &kept)?;
+            tracing::warn!(file = %kept.display(), "kept a tail that does not fit the database");
+            return Ok(());
+        }
+    }
+    tracing::error!(
+        file = %path.display(),
+        "the file is discarded, since {MAX_KEPT} such files are kept already: delete those that you don't need"
+    );
+    Ok(())
+}
+
+/// Moves the file `id` back to `path`, if it was set aside. The file that is there is set aside in turn.
+pub(super) fn put_back(path: &Path, id: u64) -> io::Result<bool> {
+    for kept in kept_paths(path) {
+        if read(&kept)?.id() == Some(id) {
+            set_aside(path)?;
+            fs::rename(kept, path)?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The names for files that are set aside. Backups leave out every name with this ending.
+fn kept_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
+    (1..=MAX_KEPT).map(|number| path.with_added_extension(format!("{number}.damaged")))
 }

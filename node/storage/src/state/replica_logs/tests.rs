@@ -54,7 +54,8 @@ impl Node {
     fn on_trial(fallback: Option<(u32, u32)>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let lock = DataDir::open(folder.path()).unwrap().lock_on_trial(fallback).unwrap().into();
-        let (disk, name) = (TestDisk::new().0, name("shop/a"));
+        let (disk, _) = TestDisk::new();
+        let name = name("shop/a");
         let mut node = Self { folder, lock, disk, logs: None, name, expected: Saved::default() };
         node.start();
 
@@ -104,6 +105,13 @@ impl Node {
         }
     }
 
+    fn write_note_to_tail(&self, text: &str) {
+        // The first one opens the tail, and goes to the database itself.
+        for note in ["", text] {
+            block_on(self.logs().database.write_note("note", note.into())).unwrap();
+        }
+    }
+
     fn load(&self) -> Saved {
         self.logs().load(&self.name.storage).unwrap()
     }
@@ -125,7 +133,8 @@ fn load_without_tail(file: &Path) -> Saved {
     let read = redb::ReadableDatabase::begin_read(&database).unwrap();
     let table = read.open_table(REPLICAS).unwrap();
     let [(_, meta)] = heads(&table).unwrap().try_into().unwrap();
-    let (first, end) = (entry_key("shop/a", 0), entry_key("shop/a", u64::MAX));
+    let first = entry_key("shop/a", 0);
+    let end = entry_key("shop/a", u64::MAX);
     let rows = table.range::<&str>(&*first..&*end).unwrap();
     Saved { meta, entries: rows.map(|row| wire::decode(row.unwrap().1.value()).unwrap()).collect() }
 }
@@ -152,7 +161,8 @@ async fn a_stamp_counts_only_for_the_progress_that_it_was_saved_with() {
 async fn a_log_is_loaded_as_its_writes_have_left_it() {
     let folder = tempfile::tempdir().unwrap();
     let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
-    let (own, other) = (name("shop/a"), name("shop/a-b"));
+    let own = name("shop/a");
+    let other = name("shop/a-b");
     logs.write(write_of(&other, vec![change(0, 1, 1..=3)]), None).await.unwrap();
     let mut expected = Saved::default();
     // Append, replace the end with less, compact, and jump ahead as after a copy.
@@ -183,7 +193,8 @@ proptest! {
     ) {
         let mut node = Node::new();
         for (step, number) in steps {
-            let (base, last) = (node.expected.meta.base.position.index, node.last());
+            let base = node.expected.meta.base.position.index;
+let last = node.last();
             let kept = last.saturating_sub(number).max(base);
             match step {
                 0 | 1 => node.write(change(base, 1, last + 1..=last + number)),
@@ -317,7 +328,8 @@ fn a_snapshot_has_the_writes_of_the_tail_and_needs_none() {
     let expected = node.expected.clone();
     node.append(1);
 
-    let copy = node.path("copy.redb");
+    let backup = tempfile::tempdir().unwrap();
+    let copy = backup.path().join("state.redb");
     snapshot.copy_to(&copy, &mut |_, _| Ok(())).unwrap();
     assert_eq!(load_without_tail(&copy), expected);
     let restored = ReplicaLogs::new(Database::open(&copy).unwrap());
@@ -325,18 +337,43 @@ fn a_snapshot_has_the_writes_of_the_tail_and_needs_none() {
 }
 
 #[test]
-fn a_tail_outlasts_a_start_without_its_database() {
+fn each_database_that_is_put_back_finds_its_tail() {
     let mut node = Node::new();
     node.append(3);
     node.crash();
-    fs::rename(node.path("state.redb"), node.path("away")).unwrap();
-    node.start();
-    for _ in 0..3 {
-        block_on(node.logs().database.write_note("note", vec![1])).unwrap();
-    }
-    node.crash();
+    fs::rename(node.path("state.redb"), node.path("first")).unwrap();
 
-    fs::rename(node.path("away"), node.path("state.redb")).unwrap();
-    node.start();
-    assert_eq!(node.load(), node.expected);
+    // Two more databases leave a note in their tails. The last one's tail is still in place.
+    for name in ["second", "third"] {
+        node.start();
+        node.write_note_to_tail(name);
+        node.crash();
+        fs::rename(node.path("state.redb"), node.path(name)).unwrap();
+    }
+
+    for name in ["first", "third", "second"] {
+        fs::rename(node.path(name), node.path("state.redb")).unwrap();
+        node.start();
+        match name {
+            "first" => assert_eq!(node.load(), node.expected),
+            _ => assert_eq!(node.logs().database.note("note").unwrap(), Some(name.into())),
+        }
+        node.crash();
+    }
+}
+
+#[test]
+fn the_first_eight_tails_that_do_not_fit_are_kept_unchanged() {
+    let mut node = Node::new();
+    let mut tails = Vec::new();
+    for _ in 0..10 {
+        node.write_note_to_tail("text");
+        node.crash();
+        node.change_tail(|bytes| bytes[0] ^= 1);
+        tails.push(fs::read(node.path(DATABASE_TAIL)).unwrap());
+        node.start();
+    }
+
+    let kept = |number| fs::read(node.path(&format!("{DATABASE_TAIL}.{number}.damaged"))).ok();
+    assert!((1..=10).filter_map(kept).eq(tails.into_iter().take(8)));
 }

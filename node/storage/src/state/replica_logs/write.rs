@@ -116,7 +116,8 @@ impl LogWrite {
 
         for (after, upto) in [(base, self.meta.base.position.index.min(end)), (self.last, end)] {
             if after < upto {
-                let (first, stop) = (entry_key(&storage, after + 1), entry_key(&storage, upto + 1));
+                let first = entry_key(&storage, after + 1);
+                let stop = entry_key(&storage, upto + 1);
                 table.retain_in::<&str, _>(&*first..&*stop, |_, _| false)?;
             }
         }
