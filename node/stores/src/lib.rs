@@ -7,6 +7,7 @@
 pub mod admin;
 pub mod asides;
 pub mod backup;
+mod compression;
 pub mod data_access;
 pub mod each_side;
 pub mod followers;

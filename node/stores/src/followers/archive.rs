@@ -19,8 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Want;
 use super::protocol::MAX_SEGMENT_BYTES;
-
-const ZSTD_LEVEL: i32 = 3;
+use crate::compression::{compress, decompress};
 
 /// The size of the effects up to which two segments are joined, in bytes. They may compress to almost nothing.
 const MAX_JOINED_BYTES: usize = 256 << 10;
@@ -378,7 +377,7 @@ fn size(segment: &Segment) -> usize {
 }
 
 fn pack(segment: &Segment) -> Result<Vec<u8>> {
-    let mut bytes = zstd::bulk::compress(&wire::encode(segment)?, ZSTD_LEVEL)?;
+    let mut bytes = compress(&wire::encode(segment)?)?;
     bytes.extend(xxh3_64(&bytes).to_be_bytes());
     Ok(bytes)
 }
@@ -386,9 +385,7 @@ fn pack(segment: &Segment) -> Result<Vec<u8>> {
 fn unpack(object: Vec<u8>) -> Option<Segment> {
     let (compressed, _) =
         object.split_last_chunk().filter(|(bytes, sum)| xxh3_64(bytes).to_be_bytes() == **sum)?;
-    let size = zstd::zstd_safe::get_frame_content_size(compressed).ok()??;
-    let bytes =
-        zstd::bulk::decompress(compressed, size.min(MAX_SEGMENT_BYTES as u64) as usize).ok()?;
+    let bytes = decompress(compressed, MAX_SEGMENT_BYTES)?;
 
     // Decoding makes another copy.
     drop(object);

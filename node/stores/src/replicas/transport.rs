@@ -26,6 +26,7 @@ use wattle_node_storage::state::ReplicaName;
 
 use super::mend::Question;
 use super::{ReplicaHost, pieces};
+use crate::compression;
 
 /// The maximum number of messages that wait for one node. More are dropped, which Raft makes up for.
 const MAX_QUEUED: usize = 8192;
@@ -36,7 +37,6 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// The sizes of the batches that are compressed for another site, in bytes. A larger one would hold up other tasks.
 const COMPRESSED_BYTES: RangeInclusive<usize> = 384..=2 * BATCH_BYTES;
-const ZSTD_LEVEL: i32 = 3;
 
 /// The maximum number of batches that a node has not acknowledged.
 const MAX_IN_FLIGHT: usize = 16;
@@ -253,15 +253,13 @@ fn takes_compressed(state: &NodeState, node: NodeId) -> bool {
 /// The request with `batch` in compressed form, if that is shorter.
 fn compress(batch: &Vec<Envelope>) -> Option<Request> {
     let plain = wire::encode(batch).ok().filter(|plain| plain.len() <= *COMPRESSED_BYTES.end())?;
-    let compressed = zstd::bulk::compress(&plain, ZSTD_LEVEL).ok()?;
+    let compressed = compression::compress(&plain).ok()?;
     (compressed.len() < plain.len()).then_some(Request::Compressed(compressed))
 }
 
 /// The envelopes of [`Request::Compressed`]; `None` if they are malformed or too large.
 pub(super) fn decompress(compressed: &[u8]) -> Option<Vec<Envelope>> {
-    let size = zstd::zstd_safe::get_frame_content_size(compressed).ok()??;
-    let size = usize::try_from(size).ok().filter(|size| size <= COMPRESSED_BYTES.end())?;
-    wire::decode_large(&zstd::bulk::decompress(compressed, size).ok()?).ok()
+    wire::decode_large(&compression::decompress(compressed, *COMPRESSED_BYTES.end())?).ok()
 }
 
 /// Sends a request to `node`, under its present key.
