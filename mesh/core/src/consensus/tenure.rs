@@ -33,7 +33,6 @@ pub(super) struct Tenure {
     responders: Vec<u64>,
     handover: Option<Handover>,
     next_handover: Time,
-    is_stopping: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -100,7 +99,6 @@ impl Replica {
 
     /// The node is about to stop: the replica hands its leadership over if it can, and seeks no other.
     pub fn stop(&mut self, now: Time) {
-        self.tenure.is_stopping = true;
         self.data.note_stop(now);
         if self.is_leader() {
             self.wake(now);
@@ -116,7 +114,7 @@ impl Replica {
     pub(super) fn why_shun_lead(&self) -> Option<Cause> {
         if self.meta.is_tiebreaker {
             Some(Cause::Tiebreaker)
-        } else if self.tenure.is_stopping {
+        } else if self.data.is_stopping() {
             Some(Cause::Stopping)
         } else {
             self.data.problem().map(|_| Cause::FailingData)

@@ -158,6 +158,11 @@ impl Data {
         self.is_missing && !self.is_open
     }
 
+    /// Whether the node is about to stop.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
     pub(super) fn applied(&self) -> u64 {
         self.applied
     }
