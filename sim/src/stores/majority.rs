@@ -282,6 +282,12 @@ fn a_store_recovers_from_rare_sequences() {
         (Faults, 609, "an only voter restarts during its last change of members"),
         (Faults, 4611, "a leader is damaged while its only follower sleeps"),
         (Faults, 5217, "a message of a leader that has removed itself arrives late"),
+        (Faults, 7002, "the only voter is damaged before any learner has the data"),
+        (
+            Administration,
+            2106,
+            "a leader without the labels outranks a store that was founded again",
+        ),
         (Administration, 3537, "only a former member knows of a take-over whose node is lost"),
         (Administration, 5590, "a relabelled voter has forgotten that it is the only one"),
     ] {

@@ -35,19 +35,24 @@ impl<'a> Candidates<'a> {
             && self.is_placed(members, true)
     }
 
-    /// Whether the live nodes that should get the store [refuse](super::StoreFacts::admit) its `leader`, which has the labels
-    /// in no known version, and no replica with the labels could lead instead.
+    /// Whether the live nodes that should get the store [refuse](super::StoreFacts::admit) its `leader`, and no replica with
+    /// the labels could lead instead. A free node refuses a leader that has the labels in no known version. One whose replica
+    /// `is_outranked` refuses every leader without the present labels, and so never learns of that.
     pub fn is_stranded(
         &self,
         leader: &Labels,
         has_replica: impl Fn(NodeId) -> bool,
+        is_outranked: impl Fn(NodeId) -> bool,
         earlier: impl FnOnce() -> Vec<ProviderSpec>,
     ) -> bool {
         let selects = |spec: &ProviderSpec| Placement::role(self.instance, spec, leader).is_some();
-        !selects(self.spec)
-            && !self.eligible(false).any(|node| has_replica(node.id))
-            && self.has_free_node(false, has_replica)
-            && !earlier().iter().any(selects)
+        let could_lead = |node: &KnownNode<'_>| has_replica(node.id) && !is_outranked(node.id);
+        if selects(self.spec) || self.eligible(false).any(could_lead) {
+            return false;
+        }
+
+        self.eligible(false).any(|node| node.is_alive && is_outranked(node.id))
+            || self.has_free_node(false, has_replica) && !earlier().iter().any(selects)
     }
 
     /// Whether an `each-side` store has its `wanted` replicas, or no node is left for another.

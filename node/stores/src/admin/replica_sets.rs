@@ -19,7 +19,8 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{
-    DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, REPLICAS_ARE_UNKNOWN, ReplicaSet, StoresQuery,
+    DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, REPLICAS_ARE_UNKNOWN, ReplicaRole, ReplicaSet,
+    StoresQuery,
 };
 
 use self::judge::Judge;
@@ -376,12 +377,19 @@ impl StoreAdmin {
             beyond_gap: BTreeSet::new(),
         };
         let has_replica = |node: NodeId| set.members.iter().any(|one| one.node == node);
+        let is_outranked = |node: NodeId| {
+            set.members.iter().any(|one| one.node == node && one.role == ReplicaRole::Fenced)
+        };
         let earlier = || {
             let records = mesh.records();
             earlier_declarations(instance, |key| records.get(key))
         };
-        let is_stranded =
-            group.candidates(&[]).is_stranded(&leader.about.labels, has_replica, earlier);
+        let is_stranded = group.candidates(&[]).is_stranded(
+            &leader.about.labels,
+            has_replica,
+            is_outranked,
+            earlier,
+        );
         is_stranded.then(|| {
             let name = leader.name.clone().unwrap_or_else(|| leader.id.short());
             format!(

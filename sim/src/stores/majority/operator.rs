@@ -46,6 +46,8 @@ pub(super) struct Operator {
     pub(super) instance: StoreInstance,
     pub(super) is_declared: bool,
     pub(super) shape: (u32, bool),
+    /// The shape to declare again once a repair is done.
+    pub(super) shape_after_repair: Option<(u32, bool)>,
     pub(super) on: &'static [&'static str],
     /// The earlier declarations.
     pub(super) earlier: Vec<ProviderSpec>,
@@ -69,6 +71,7 @@ impl Operator {
     pub(super) fn draw(rng: &mut Seeded) -> Self {
         Self {
             shape: SHAPES[rng.random_range(0..SHAPES.len() - 1)],
+            shape_after_repair: None,
             revoked: Vec::new(),
             is_reckless: rng.random_ratio(1, 4),
             is_settled: false,

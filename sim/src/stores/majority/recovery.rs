@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use wattle_mesh_core::consensus::{Replica, Standing};
+use wattle_contracts::consensus::Lineage;
+use wattle_mesh_core::consensus::{KnownNode, Replica, Standing};
+use wattle_mesh_core::stores::Candidates;
 use wattle_mesh_core::time::Time;
 
-use super::data::COLD;
+use super::data::{COLD, Data};
 use super::node::{Input, Node, number_of};
 use super::operator::ROLE;
 use super::{Checked, NODES, Schedule, World};
@@ -123,13 +125,14 @@ impl World {
     /// Does what Wattle advises for a store that does not settle, and returns its name; `None` if no command may be needed.
     fn follow_advice(&mut self) -> Option<&'static str> {
         let sound = (0..NODES).filter(|node| !self.nodes[*node].data.is_damaged);
-        let leaders =
-            sound.filter_map(|it| Some((self.nodes[it].replica()?.led_lineage()?.epoch(), it)));
-        // The list of stores shows a leader as fenced if any replica outranks it.
-        let epochs =
-            self.nodes.iter().filter_map(|it| Some(it.replica()?.status()?.lineage.epoch()));
-        let newest = epochs.max();
-        if let Some((_, leader)) = leaders.max().filter(|(epoch, _)| Some(*epoch) == newest) {
+        // The list of stores shows a leader as fenced if any replica outranks it, also within one epoch.
+        let lineages = self.nodes.iter().filter_map(|it| Some(it.replica()?.status()?.lineage));
+        let greatest = Lineage::greatest(lineages);
+        let leads_greatest = |node: &usize| {
+            let led = self.nodes[*node].replica().and_then(Replica::led_lineage);
+            led.is_some() && led == greatest
+        };
+        if let Some(leader) = sound.filter(leads_greatest).max() {
             let own = self.nodes[leader].replica()?.status()?;
             if self.with_facts(leader, |facts| facts.outgrows(&own)) {
                 self.with_replica(leader, Replica::leave);
@@ -138,7 +141,8 @@ impl World {
             // The other nodes refuse a leader that was relabelled, or that took over while `on` changed.
             let is_relabelled =
                 self.counts.contains_key("swaps of labels") || !self.ledger.choices.is_empty();
-            (is_relabelled && !self.fits(leader, false)).then_some(())?;
+            let is_refused = is_relabelled && !self.fits(leader, false);
+            (is_refused || self.is_shown_as_stranded(leader, own.lineage)).then_some(())?;
             self.nodes[leader].labels.insert(ROLE.into(), self.operator.on[0].into());
             let shape = (self.wanted(false) as u32, self.wanted(true) > 0);
             self.operator.declare(shape, self.operator.on);
@@ -153,6 +157,23 @@ impl World {
         };
         may_stop.then_some(())?;
         self.take_over_for_good()
+    }
+
+    /// Whether the list of stores tells the operator to give the `leader` of `lineage` its labels back.
+    fn is_shown_as_stranded(&self, leader: usize, lineage: Lineage) -> bool {
+        let Some(spec) = self.operator.spec() else { return false };
+        let known = self.nodes.iter().map(|node| KnownNode {
+            id: node.id,
+            labels: &node.labels,
+            is_alive: node.process.is_some(),
+        });
+        let status = |node| self.nodes[number_of(node)].replica().and_then(Replica::status);
+        Candidates::new(&self.operator.instance, &spec, known.collect()).is_stranded(
+            &self.nodes[leader].labels,
+            |node| status(node).is_some(),
+            |node| status(node).is_some_and(|it| lineage.fences(&it.lineage)),
+            || self.operator.earlier.clone(),
+        )
     }
 
     /// Continues with the newest sound replica, or else the newest copy that was set aside, or else without data.
@@ -176,6 +197,10 @@ impl World {
             return Some("returns to a copy");
         }
 
+        if let Some(step) = self.repair_only_voter() {
+            return Some(step);
+        }
+
         let now = self.now;
         let found = |replica: &mut Replica, choice| replica.found_anew(now, choice);
         let node = (0..NODES).find(|node| self.fits(*node, false))?;
@@ -183,6 +208,33 @@ impl World {
             return Some(FOUNDED_ANEW);
         }
         self.with_replica(node, Replica::leave).map(|()| "useless replicas that made way")
+    }
+
+    /// Takes the next step that `wattle store repair` asks for if the only voter is damaged, and its learners have no data.
+    fn repair_only_voter(&mut self) -> Option<&'static str> {
+        let node = (0..NODES).find(|number| {
+            let node = &self.nodes[*number];
+            let is_only_voter =
+                |it: &Replica| it.is_leader() && it.membership().voters().count() == 1;
+            node.data.is_damaged
+                && node.replica().is_some_and(is_only_voter)
+                && self.fits(*number, false)
+        })?;
+        if self.nodes[node].replica()?.membership().members.len() > 1 {
+            self.operator.shape_after_repair.get_or_insert(self.operator.shape);
+            self.operator.declare((1, false), self.operator.on);
+            return Some("learners that made way for a repair");
+        }
+
+        // The repair closes the replica, and discards the damaged data. In this model, that is all of it.
+        let shape = self.operator.shape_after_repair.take()?;
+        self.end(node, usize::MAX, Duration::ZERO);
+        self.nodes[node].data = Data::default();
+        self.start(node).ok()?;
+        let now = self.now;
+        self.choose(node, |replica, choice| replica.accept_files(now, choice)).then_some(())?;
+        self.operator.declare(shape, self.operator.on);
+        Some(FOUNDED_ANEW)
     }
 
     fn await_write(&mut self, when: &str) -> Checked {

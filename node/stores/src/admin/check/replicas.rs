@@ -152,6 +152,20 @@ impl StoreAdmin {
     async fn discard_replica(self: &Arc<Self>, replica: &LocalReplica) -> Result<()> {
         let (LocalReplica { instance, storage, .. }, me) = (replica, self.state.id());
         let set = self.replica_set(instance).await.context("its store is not declared")?;
+        // A damaged only voter can give no learner a copy, and no learner can take over.
+        let has_only_copy = set.members.iter().all(|one| {
+            if one.node == me {
+                one.voter
+            } else {
+                one.reachable && !one.voter && one.log.is_none()
+            }
+        });
+        ensure!(
+            !has_only_copy,
+            "no other replica of {instance} has its data: apply the app with `replicas = 1`, no tiebreaker and \
+             `--wait 0`, repeat the repair, and then declare the other replicas again"
+        );
+
         let voters = set.members.iter().filter(|one| one.voter).map(|one| one.node).collect();
         let is_spare = self.providers.replicas().has_sound_quorum(instance, voters).await;
         ensure!(
