@@ -478,7 +478,13 @@ impl Machine {
         self.settle(cx);
     }
 
+    /// Plans the next tick, whether or not anything is due.
+    pub(crate) fn plan_next_tick(&mut self, cx: &mut Cx<'_>) {
+        self.ticks.bring_forward(|| Time::ZERO, cx);
+    }
+
     fn tick(&mut self, cx: &mut Cx<'_>) {
+        self.node.handle_late(cx.now, self.ticks.lateness(cx.now));
         self.node.handle_timeout(cx.now, cx.wall, cx.rng, &self.streams);
     }
 

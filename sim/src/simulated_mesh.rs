@@ -16,6 +16,7 @@ mod health;
 mod hostile;
 pub mod nodes;
 pub mod observation;
+mod pauses;
 mod pipes;
 mod plan;
 mod quic;
@@ -141,6 +142,8 @@ struct SimulatedNode {
     flush: (Time, Time),
     /// The extra delay of all its input.
     slow: Duration,
+    /// Its process does not run before this time.
+    paused_until: Time,
     is_hostile: bool,
     machine: Option<Box<Machine>>,
     /// Counts starts and stops, so that events for an earlier incarnation are dropped.
@@ -192,6 +195,8 @@ enum ForNode {
     },
     DialFailed(DialTarget, Option<Transport>),
     InboundHandshake(NodeId),
+    /// A packet that a pause has held up, with its connection and the round trip.
+    Heard(u64, Duration),
     Hostile,
     Stop {
         restarts: bool,
@@ -236,6 +241,7 @@ impl SimulatedMesh {
                 disk_takes: Duration::from_millis(2),
                 flush: (Time::ZERO, Time::ZERO),
                 slow: Duration::ZERO,
+                paused_until: Time::ZERO,
                 is_hostile: false,
                 machine: None,
                 life: 0,
@@ -379,6 +385,10 @@ impl SimulatedMesh {
     }
 
     fn happen(&mut self, event: Event) {
+        if let Some(at) = self.held_until(&event) {
+            return self.queue.put(at, event);
+        }
+
         match event {
             Event::Node { to, life, what } => {
                 if self.nodes.get(to).is_some_and(|node| node.life == life) {
@@ -411,6 +421,9 @@ impl SimulatedMesh {
             }
             ForNode::InboundHandshake(by) => {
                 _ = self.with(to, |machine, cx| machine.unfinished_handshake(by, cx))
+            }
+            ForNode::Heard(id, round_trip) => {
+                self.with(to, |machine, cx| machine.heard(id, 0, round_trip, cx));
             }
             ForNode::Hostile => self.be_hostile(to),
             ForNode::Stop { restarts } => {

@@ -3,7 +3,7 @@
 //! Any received byte is a sign of life, so a busy connection needs no keep-alives, and a full line
 //! is not taken for a dead one. After silence, a keep-alive is sent. If nothing arrives after it,
 //! the connection is first overdue, which has its peer probed, and then dead. Both timeouts count
-//! from the keep-alive and follow the round trip.
+//! from the keep-alive, follow the round trip, and grow while this node is [late](LocalHealth).
 //!
 //! QUIC acknowledges each packet, so its keep-alive needs no response. TCP's acknowledgement may come
 //! from a proxy or from the kernel of a stopped process, so there it is a ping. A few pings are sent
@@ -18,6 +18,7 @@ use rand::Rng;
 use wattle_contracts::control::Probe;
 
 use crate::line::{self, Transport};
+use crate::local_health::LocalHealth;
 use crate::time::Time;
 
 /// The keep-alive that needs no response. Every version ignores the acknowledgement of an unknown probe.
@@ -63,6 +64,7 @@ pub enum Action<C> {
 #[derive(Debug)]
 pub struct KeepAlive<C> {
     config: Config,
+    health: LocalHealth,
     watched: BTreeMap<C, Watch>,
     /// Nothing is due before this time.
     due: Time,
@@ -94,7 +96,7 @@ struct Watch {
 impl<C: Copy + Ord> KeepAlive<C> {
     /// Creates the machine without connections.
     pub fn new(config: Config) -> Self {
-        Self { config, watched: BTreeMap::new(), due: Time::NEVER }
+        Self { config, health: LocalHealth::default(), watched: BTreeMap::new(), due: Time::NEVER }
     }
 
     /// Starts to watch a connection.
@@ -114,7 +116,7 @@ impl<C: Copy + Ord> KeepAlive<C> {
             measure_at: Time::NEVER,
             measure_every: self.config.interval,
         };
-        self.due = self.due.min(watch.wake_at(self.config));
+        self.due = self.due.min(watch.wake_at(self.config, self.health));
         self.watched.insert(connection, watch);
     }
 
@@ -152,8 +154,9 @@ impl<C: Copy + Ord> KeepAlive<C> {
     }
 
     /// Extends the running timeouts by a time in which this process did not run. The responses may
-    /// be waiting in its sockets.
-    pub fn postpone(&mut self, by: Duration) {
+    /// be waiting in its sockets. `health` applies from the next tick on.
+    pub fn postpone(&mut self, by: Duration, health: LocalHealth) {
+        self.health = health;
         for since in self.watched.values_mut().filter_map(|watch| watch.unanswered.as_mut()) {
             *since = since.plus(by);
         }
@@ -167,17 +170,18 @@ impl<C: Copy + Ord> KeepAlive<C> {
         rng: &mut impl Rng,
         out: &mut Vec<Action<C>>,
     ) {
-        let (config, mut due) = (self.config, Time::NEVER);
+        let Self { config, health, .. } = *self;
+        let mut due = Time::NEVER;
         self.watched.retain(|&connection, watch| {
             if watch.is_metered && watch.awaited.is_none() && has_calls(connection) {
                 watch.awaited = Some(now);
             }
-            if watch.wake_at(config) <= now {
-                if watch.dead_at(config) <= now {
+            if watch.wake_at(config, health) <= now {
+                if watch.dead_at(config, health) <= now {
                     out.push(Action::Dead(connection));
                     return false;
                 }
-                if watch.overdue_at() <= now {
+                if watch.overdue_at(health) <= now {
                     watch.is_overdue = true;
                     out.push(Action::Overdue(connection));
                 }
@@ -185,7 +189,7 @@ impl<C: Copy + Ord> KeepAlive<C> {
                     out.push(Action::Send(connection, watch.send(now, config, rng)));
                 }
             }
-            due = due.min(watch.wake_at(config));
+            due = due.min(watch.wake_at(config, health));
             true
         });
         self.due = due;
@@ -214,7 +218,7 @@ impl<C: Copy + Ord> KeepAlive<C> {
     fn change(&mut self, connection: C, change: impl FnOnce(&mut Watch)) {
         if let Some(watch) = self.watched.get_mut(&connection) {
             change(watch);
-            self.due = self.due.min(watch.wake_at(self.config));
+            self.due = self.due.min(watch.wake_at(self.config, self.health));
         }
     }
 }
@@ -236,8 +240,8 @@ impl Watch {
         }
     }
 
-    fn wake_at(&self, config: Config) -> Time {
-        self.send_at(config).min(self.overdue_at()).min(self.dead_at(config))
+    fn wake_at(&self, config: Config, health: LocalHealth) -> Time {
+        self.send_at(config).min(self.overdue_at(health)).min(self.dead_at(config, health))
     }
 
     fn send_at(&self, config: Config) -> Time {
@@ -253,12 +257,13 @@ impl Watch {
         call.into_iter().chain(acknowledgement).fold(idle.min(self.measure_at), Time::min)
     }
 
-    fn overdue_at(&self) -> Time {
-        let grace = self.timeout(if self.is_metered { METERED_GRACE } else { GRACE });
+    fn overdue_at(&self, health: LocalHealth) -> Time {
+        let base = if self.is_metered { METERED_GRACE } else { GRACE };
+        let grace = self.timeout(health.stretch(base));
         self.unanswered.filter(|_| !self.is_overdue).map_or(Time::NEVER, |since| since.plus(grace))
     }
 
-    fn dead_at(&self, config: Config) -> Time {
+    fn dead_at(&self, config: Config, health: LocalHealth) -> Time {
         // A new connection costs as much as an hour of metered keep-alives, and TCP delivers nothing
         // while it waits for a retransmission.
         let factor = match (self.is_metered, self.transport) {
@@ -266,7 +271,7 @@ impl Watch {
             (false, Transport::Tcp) => 2,
             (false, Transport::Quic) => 1,
         };
-        let base = config.idle_timeout.saturating_sub(config.interval) * factor;
+        let base = health.stretch(config.idle_timeout.saturating_sub(config.interval) * factor);
         self.unanswered.map_or(Time::NEVER, |since| since.plus(self.timeout(base)))
     }
 

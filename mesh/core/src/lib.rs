@@ -37,6 +37,7 @@ pub mod keepalive;
 pub mod line;
 pub mod links;
 pub mod live_nodes;
+pub mod local_health;
 pub mod membership;
 pub mod merge;
 pub mod migrations;

@@ -237,6 +237,11 @@ impl Membership {
         }
     }
 
+    /// Extends the suspicions by a time in which this process did not run.
+    pub fn postpone(&mut self, by: Duration) {
+        self.nodes.values_mut().for_each(|node| node.postpone(by));
+    }
+
     /// The next time at which [`Membership::tick`] may change something, unless evidence arrives
     /// first.
     pub fn wake_at(&self) -> Time {

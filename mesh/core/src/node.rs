@@ -39,6 +39,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::keepalive::{Config as KeepAliveConfig, KeepAlive};
 use super::line::Transport;
+use super::local_health::{self, LocalHealth};
 use super::membership::contacts::Contacts;
 use super::membership::reach::ReachReport;
 use super::membership::{Membership, MembershipChange};
@@ -162,6 +163,7 @@ pub struct MeshNode<C> {
     membership: Membership,
     keepalive: KeepAlive<C>,
     liveness: Liveness,
+    health: LocalHealth,
     /// `None` until [`MeshNode::start_gossip`].
     gossip: Option<Gossip>,
     cells: RemoteCells,
@@ -195,6 +197,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             gossip: None,
             keepalive: KeepAlive::new(config.keep_alive),
             liveness: Liveness::new(),
+            health: LocalHealth::default(),
             cells: RemoteCells::new(config.id, config.cell.clone()),
             own_summary: OwnSummary::new(config.id, now),
             contacts: Contacts::default(),
@@ -225,6 +228,24 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.out.pop_front()
     }
 
+    /// Handles the delay with which the driver's timer has fired, even if that is zero. Call it before
+    /// [`MeshNode::handle_timeout`].
+    ///
+    /// Responses may have been waiting in the sockets for that long, so it is nobody's silence.
+    pub fn handle_late(&mut self, now: Time, by: Duration) {
+        self.health.record(now, by);
+        self.dialling.late(by);
+        self.keepalive.postpone(by, self.health);
+        self.liveness.postpone(by, self.health);
+
+        // These timeouts are not worth a pass over all nodes at each tick.
+        if by > local_health::TOLERANCE {
+            self.connections.postpone(by);
+            self.membership.postpone(by);
+            self.gossip.iter_mut().for_each(|gossip| gossip.postpone(by));
+        }
+    }
+
     /// Does the work that is due at `now`.
     pub fn handle_timeout(
         &mut self,
@@ -235,7 +256,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     ) {
         self.wall = wall;
         self.close_superfluous(now, host);
-        self.update_cells(now, wall, host);
+        self.update_cells(now, wall, rng, host);
         self.dial_due(now, rng);
         self.exchange_peers(now);
         self.keep_alive(now, rng, host);

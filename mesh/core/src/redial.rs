@@ -15,14 +15,16 @@
 //! Bounds: [`MAX_HINTED`] targets that were never admitted, of which the least trustworthy and
 //! oldest are evicted; [`MAX_ADDRESSES`] addresses for each; [`Config::at_once`] concurrent
 //! attempts, or fewer while this node is late ([`Redial::late`]), of which hints get at most half
-//! (`dial_slots`). Admitted nodes are bounded by the certificates that the mesh's authority has
+//! (`dial_slots`); a rate of attempts (`budget`). Admitted nodes are bounded by the certificates that the mesh's authority has
 //! signed.
 
+mod budget;
 mod connection;
 mod dial_slots;
 mod peer_exchange;
 mod target;
 
+pub(crate) use budget::DialBudget;
 pub use connection::{DuplicateConnection, by_preference, superfluous, which_stays};
 pub use peer_exchange::{MAX_HINTS, PeerExchange, PeerExchangeRound, hints_for};
 pub use target::{DialTarget, HintSource};
@@ -34,6 +36,7 @@ use std::time::Duration;
 use rand::Rng;
 use wattle_contracts::id::NodeId;
 
+use super::local_health;
 use super::time::Time;
 use dial_slots::DialSlots;
 use target::Entry;
@@ -82,7 +85,7 @@ impl Default for Config {
             courtesy: Duration::from_millis(300),
             timeout: Duration::from_secs(15),
             at_once: 16,
-            late: Duration::from_millis(100),
+            late: local_health::TOLERANCE,
             same_cut: Duration::from_secs(15),
             spread: Duration::from_secs(2),
         }
@@ -115,6 +118,7 @@ pub struct Redial {
     back: BTreeSet<Time>,
     /// The current limit of concurrent attempts, which is lowered while this node is late.
     at_once: usize,
+    budget: DialBudget,
 }
 
 impl Redial {
@@ -130,6 +134,7 @@ impl Redial {
             barred: BTreeSet::new(),
             back: BTreeSet::new(),
             at_once: config.at_once,
+            budget: DialBudget::default(),
         }
     }
 
@@ -143,11 +148,6 @@ impl Redial {
         } else {
             (self.at_once + 1).min(self.config.at_once)
         };
-    }
-
-    /// Whether this node has recently been late.
-    pub fn is_late(&self) -> bool {
-        self.at_once < self.config.at_once
     }
 
     /// Sets the nodes that are remembered but not dialled.
@@ -172,11 +172,16 @@ impl Redial {
         }
     }
 
-    /// Brings the next attempt on `node` forward to `latest`, whatever its backoff is.
-    pub fn hurry(&mut self, node: NodeId, latest: Time) {
-        if let Some(entry) = self.targets.get_mut(&DialTarget::Node(node)) {
-            entry.hurry(latest);
-        }
+    /// Limits the wait for the next attempt on `node`, whatever its backoff is. Returns the time of that attempt if it has
+    /// changed, and otherwise [`Time::NEVER`].
+    pub fn hurry(&mut self, now: Time, node: NodeId, within: Duration, rng: &mut impl Rng) -> Time {
+        let entry = self.targets.get_mut(&DialTarget::Node(node));
+        let Some(entry) = entry.filter(|entry| entry.next() > now.plus(within)) else {
+            return Time::NEVER;
+        };
+        // All shops lose their office at once, and would otherwise dial it in step.
+        entry.hurry(now.plus(jittered(within, rng)));
+        entry.next()
     }
 
     /// Adds a hint that `target` may be reached at `addresses`. Returns whether any address is new.
@@ -296,9 +301,21 @@ impl Redial {
             *left = left.saturating_sub(1);
             has_place
         });
-        let mut dials = Vec::with_capacity(due.len());
+
+        // Forged hints must not use up the budget, so trusted targets draw on it first.
+        let trusted = due.iter().filter(|(.., is_trusted)| *is_trusted);
+        let hinted = due.iter().filter(|(.., is_trusted)| !*is_trusted);
+        let mut paid = BTreeSet::new();
+        for (_, _, target, _) in trusted.chain(hinted) {
+            if self.budget.allows(now) {
+                self.budget.spend(now);
+                paid.insert(target.clone());
+            }
+        }
+
+        let mut dials = Vec::with_capacity(paid.len());
         for (_, _, target, _) in due {
-            if let Some(entry) = self.targets.get_mut(&target) {
+            if let Some(entry) = self.targets.get_mut(&target).filter(|_| paid.contains(&target)) {
                 let addresses = entry.begin(now);
                 self.dialling.insert(target.clone());
                 dials.push(Dial { target, addresses });
@@ -323,7 +340,9 @@ impl Redial {
         let wanted = self.targets.iter().filter(|(target, entry)| {
             (hints_too || entry.is_trusted()) && self.is_wanted(target, entry)
         });
-        wanted.map(|(_, entry)| entry.next()).chain(expiries).min().unwrap_or(Time::NEVER)
+        let allowed = self.budget.allowed_at();
+        let attempts = wanted.map(|(_, entry)| entry.next().max(allowed));
+        attempts.chain(expiries).min().unwrap_or(Time::NEVER)
     }
 
     /// The nodes that were ever admitted, with their addresses, the most promising first: what

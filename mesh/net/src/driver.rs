@@ -257,7 +257,7 @@ impl Driver {
     fn on_tick(&mut self) {
         let (now, wall) = (self.now(), self.config.clock.now());
         let since = now.since(std::mem::replace(&mut self.ticked, now));
-        self.machine.handle_late(since.saturating_sub(self.config.timing.tick));
+        self.machine.handle_late(now, since.saturating_sub(self.config.timing.tick));
         for (id, connection) in &mut self.connections {
             connection.report_received(now, *id, &mut self.machine);
         }

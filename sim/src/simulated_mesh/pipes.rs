@@ -12,7 +12,7 @@ use wattle_mesh_core::keepalive::ONE_WAY;
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::time::Time;
 
-use super::{Event, SimulatedMesh};
+use super::{Event, ForNode, SimulatedMesh};
 use crate::machine::{Payload, SimFrame};
 
 /// Maximum number of messages queued on a stalled connection.
@@ -101,7 +101,7 @@ impl Pipe {
     }
 
     /// The sender and receiver of this end's messages.
-    fn way(&self, side: Side) -> (usize, usize) {
+    pub(super) fn way(&self, side: Side) -> (usize, usize) {
         (self.end(side).node, self.end(side.other()).node)
     }
 }
@@ -231,8 +231,12 @@ impl SimulatedMesh {
         }
         let round_trip = pipe.round_trip;
         self.traffic.pings += 1 + u64::from(has_arrived);
+        // The peer's process sends the acknowledgement.
+        let resumes = self.resumes_at(to);
         for (node, has_heard) in [(to, has_arrived), (from, is_acknowledged)] {
-            if has_heard {
+            if has_heard && let Some(at) = resumes {
+                self.plan(at, node, ForNode::Heard(id, round_trip));
+            } else if has_heard {
                 self.with(node, |machine, cx| machine.heard(id, 0, round_trip, cx));
             }
         }

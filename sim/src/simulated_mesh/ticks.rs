@@ -38,6 +38,11 @@ impl Ticks {
         self.number == number
     }
 
+    /// The time by which the planned tick is late.
+    pub(crate) fn lateness(&self, now: Time) -> Duration {
+        now.since(self.next)
+    }
+
     /// Plans the first tick at which the deadline `due` has passed.
     pub(crate) fn plan(&mut self, due: Time, cx: &mut Cx<'_>) {
         self.number += 1;

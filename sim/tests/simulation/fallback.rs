@@ -16,7 +16,7 @@ use crate::common::*;
 const STEP: Duration = Duration::from_millis(100);
 
 /// Stopped nodes in these cells, which know the address of the first.
-fn mesh_of(seed: u64, cells: &[&str]) -> SimulatedMesh {
+pub(crate) fn mesh_of(seed: u64, cells: &[&str]) -> SimulatedMesh {
     let plan = |(number, cell): (usize, &&str)| NodePlan {
         name: format!("n{number}"),
         labels: [(CellName::LABEL.into(), (*cell).into()), ("n".into(), number.to_string())].into(),
@@ -28,7 +28,7 @@ fn mesh_of(seed: u64, cells: &[&str]) -> SimulatedMesh {
     SimulatedMesh::new(seed, &plans, links, Settings { tcp: true, ..Settings::default() })
 }
 
-fn start_all(mesh: &mut SimulatedMesh) {
+pub(crate) fn start_all(mesh: &mut SimulatedMesh) {
     (0..mesh.len()).for_each(|number| mesh.start(number));
 }
 

@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:57456581a40f4886071148a89a9ea7eeda5b04229b265130c38fb44e141dbc11";
+const HASH: &str = "sha256:fba8c8441207806e11b7ab03d34b85ac4a8006c33e7ad80f943cda33f54f051b";
 
 #[test]
 fn the_golden_run_is_unchanged() {

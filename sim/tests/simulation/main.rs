@@ -14,6 +14,7 @@ mod idle_cell;
 mod library;
 mod metered;
 mod mutants;
+mod overload;
 mod quic;
 mod records;
 mod simulated_cells;

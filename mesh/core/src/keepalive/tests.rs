@@ -153,7 +153,7 @@ fn a_node_that_was_paused_reads_its_sockets_before_it_gives_up() {
     let (end, mut out) = (&mut pair.ends[0], Vec::new());
     end.tick(Time::ZERO, |()| false, &mut pair.rng, &mut out);
     assert!(matches!(out[..], [Action::Send(..)]));
-    end.postpone(60 * SECOND);
+    end.postpone(60 * SECOND, LocalHealth::default());
     end.tick(Time::since_start(60 * SECOND + TICK), |()| false, &mut pair.rng, &mut out);
     assert!(out.iter().all(|action| matches!(action, Action::Send(..))), "{out:?}");
 }

@@ -21,6 +21,8 @@ pub struct MemberState {
     admitted: bool,
     linked: bool,
     unlinked: Option<Time>,
+    /// The time since then in which this process did not run.
+    postponed: Duration,
     gossip: Gossip,
     /// The result of the last probe; `None` if nothing is in doubt.
     found: Option<Probed>,
@@ -51,6 +53,7 @@ impl MemberState {
             admitted,
             linked: false,
             unlinked: None,
+            postponed: Duration::ZERO,
             gossip: Gossip::Nothing,
             found: None,
             unfinished_handshake: None,
@@ -192,6 +195,13 @@ impl MemberState {
         if self.linked {
             self.linked = false;
             self.unlinked = Some(now);
+            self.postponed = Duration::ZERO;
+        }
+    }
+
+    pub(super) fn postpone(&mut self, by: Duration) {
+        if self.status == NodeStatus::Suspect {
+            self.postponed = self.postponed.saturating_add(by);
         }
     }
 
@@ -257,7 +267,7 @@ impl MemberState {
     }
 
     fn status_at(&self, now: Time, config: Config) -> NodeStatus {
-        let since_link = self.unlinked.map(|then| now.since(then));
+        let since_link = self.unlinked.map(|then| now.since(then.plus(self.postponed)));
         match (self.linked, self.gossip) {
             _ if self.left => NodeStatus::Left,
             _ if matches!(self.found, Some(Probed::Via(_))) => NodeStatus::Alive,
@@ -284,7 +294,9 @@ impl MemberState {
             Gossip::Dead => return Time::NEVER,
         };
         match self.unlinked {
-            Some(then) if self.status == NodeStatus::Suspect => then.plus(wait),
+            Some(then) if self.status == NodeStatus::Suspect => {
+                then.plus(self.postponed).plus(wait)
+            }
             _ => Time::NEVER,
         }
     }

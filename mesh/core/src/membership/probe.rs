@@ -20,12 +20,13 @@ use wattle_contracts::control::Probe;
 use wattle_contracts::id::NodeId;
 
 use crate::line;
+use crate::local_health::LocalHealth;
 use crate::time::Time;
 
 /// Maximum number of probes that this node relays for others at once.
 pub const MAX_RELAYED: usize = 1024;
 
-/// Timing and limits of probes. The timeouts grow with the round trip.
+/// Timing and limits of probes. The timeouts grow with the round trip, and while this node is late.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
     /// Timeout of a direct probe, after which the node is probed through others.
@@ -92,6 +93,7 @@ pub enum Action {
 #[derive(Debug)]
 pub struct Prober {
     config: Config,
+    health: LocalHealth,
     watched: BTreeMap<NodeId, Watch>,
     asked: BTreeMap<u64, Asked>,
     relayed: BTreeMap<u64, Relayed>,
@@ -135,6 +137,7 @@ impl Prober {
     pub fn new(config: Config) -> Self {
         Self {
             config,
+            health: LocalHealth::default(),
             watched: BTreeMap::new(),
             asked: BTreeMap::new(),
             relayed: BTreeMap::new(),
@@ -147,8 +150,9 @@ impl Prober {
         self.excluded = peers;
     }
 
-    /// Extends the running probes by a time in which this process did not run.
-    pub fn postpone(&mut self, by: Duration) {
+    /// Extends the running probes by a time in which this process did not run. `health` applies to later ones.
+    pub fn postpone(&mut self, by: Duration, health: LocalHealth) {
+        self.health = health;
         self.asked.values_mut().for_each(|asked| asked.until = asked.until.plus(by));
     }
 
@@ -179,7 +183,7 @@ impl Prober {
                     && target != from
                     && self.relayed.len() < MAX_RELAYED
                 {
-                    let until = now.plus(line::timeout(self.config.give_up, watch.round_trip));
+                    let until = self.gives_up_at(now, watch.round_trip);
                     let own = rng.random();
                     self.relayed.insert(own, Relayed { asker: from, nonce, target, until });
                     out.push(Action::Send(target, Probe::Ping { nonce: own }));
@@ -246,8 +250,9 @@ impl Prober {
                 watch.next = now.plus(watch.wait);
             }
             let nonce = rng.random();
-            let indirect = if linked { now.plus(self.config.patience + round_trip) } else { now };
-            let until = now.plus(line::timeout(self.config.give_up, round_trip));
+            let patience = self.health.stretch(self.config.patience) + round_trip;
+            let indirect = if linked { now.plus(patience) } else { now };
+            let until = self.gives_up_at(now, round_trip);
             let asked = Asked { target, indirect: Some(indirect), relays: Vec::new(), until };
             self.asked.insert(nonce, asked);
             if linked {
@@ -266,6 +271,10 @@ impl Prober {
         let asked = asked.chain(self.asked.values().map(|asked| asked.until));
         let relayed = self.relayed.values().map(|relayed| relayed.until);
         watched.chain(asked).chain(relayed).min().unwrap_or(Time::NEVER)
+    }
+
+    fn gives_up_at(&self, now: Time, round_trip: Duration) -> Time {
+        now.plus(line::timeout(self.health.stretch(self.config.give_up), round_trip))
     }
 
     fn update_members(&mut self, now: Time, members: &[ProbedMember], out: &mut Vec<Action>) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use rand::Rng;
 use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::record::{Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
@@ -241,7 +242,13 @@ impl<C: Copy + Ord> MeshNode<C> {
     }
 
     /// Updates the plan for the other cells, and executes it.
-    pub(super) fn update_cells(&mut self, now: Time, wall: UnixMillis, host: &impl Host<C>) {
+    pub(super) fn update_cells(
+        &mut self,
+        now: Time,
+        wall: UnixMillis,
+        rng: &mut impl Rng,
+        host: &impl Host<C>,
+    ) {
         if now < self.cells.wake_at() {
             return;
         }
@@ -286,7 +293,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             return;
         }
         self.observe_contacts();
-        self.hurry_bridges(now);
+        self.hurry_bridges(now, rng);
         self.write_summary(now, wall, host);
     }
 

@@ -1,4 +1,7 @@
 //! The open connections, and the choice among several to one peer.
+//!
+//! A peer that is busy is silent on all transports, so silence alone never moves traffic to TCP. A QUIC connection counts as
+//! blocked only if the peer has responded over TCP, and QUIC has stayed silent for [`BLOCKED_AFTER`] since.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +13,8 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::{Dialled, MeshNode, Output};
 use crate::cells::CellPlan;
-use crate::line::Transport;
+use crate::keepalive::ONE_WAY;
+use crate::line::{self, Transport};
 use crate::membership::Evidence;
 use crate::redial::{DialTarget, DuplicateConnection, by_preference, superfluous};
 use crate::time::Time;
@@ -32,6 +36,9 @@ const MAX_TCP_DRAIN_TIME: Duration = Duration::from_secs(3600);
 /// consider different connections superfluous, it has learned the other's choice by then, and
 /// follows it.
 const FOLLOW_DELAY: Duration = Duration::from_millis(500);
+
+/// Time for which QUIC may lag behind TCP on a local network. It covers a delayed acknowledgement.
+const BLOCKED_AFTER: Duration = Duration::from_millis(50);
 
 /// The facts that only the driver knows, and the operations on its connections.
 pub trait Host<C> {
@@ -87,6 +94,10 @@ struct Connection {
     heard: Time,
     /// Whether a response is overdue.
     is_stalled: bool,
+    /// For QUIC, the time at which the peer first responded over TCP during its present silence.
+    outrun: Option<Time>,
+    /// Whether that silence has lasted long enough to blame UDP.
+    is_blocked: bool,
     /// Whether it is fully set up and can carry traffic.
     is_usable: bool,
     /// The time at which the peer announced that it will close it.
@@ -157,11 +168,44 @@ impl<C: Copy + Ord> Connections<C> {
         self.by_peer.get(&peer).into_iter().flatten().copied()
     }
 
-    /// Records a sign of life on a connection, and returns its peer.
-    pub(super) fn heard(&mut self, now: Time, id: C) -> Option<NodeId> {
-        let one = self.all.get_mut(&id)?;
-        (one.heard, one.is_stalled) = (now, false);
-        Some(one.peer)
+    /// Whether a connection is over QUIC, and has stalled.
+    pub(super) fn is_stalled_quic(&self, id: C) -> bool {
+        self.all.get(&id).is_some_and(|one| one.transport == Transport::Quic && one.is_stalled)
+    }
+
+    /// Records a sign of life on a connection.
+    pub(super) fn heard(&mut self, now: Time, id: C) {
+        let Some(one) = self.all.get_mut(&id) else { return };
+        one.heard = now;
+        one.is_stalled = false;
+        one.outrun = None;
+        one.is_blocked = false;
+
+        if one.transport == Transport::Tcp && one.is_usable {
+            let peer = one.peer;
+            self.change_quic(peer, |quic| {
+                quic.outrun = quic.outrun.or(quic.is_stalled.then_some(now));
+            });
+        }
+    }
+
+    /// Extends the time that QUIC has to catch up with TCP.
+    pub(super) fn postpone(&mut self, by: Duration) {
+        for since in self.all.values_mut().filter_map(|one| one.outrun.as_mut()) {
+            *since = since.plus(by);
+        }
+    }
+
+    fn change_quic(&mut self, peer: NodeId, change: impl Fn(&mut Connection)) {
+        for id in self.by_peer.get(&peer).into_iter().flatten() {
+            if let Some(one) = self.all.get_mut(id).filter(|one| one.transport == Transport::Quic) {
+                change(one);
+            }
+        }
+    }
+
+    fn ids_over(&self, peer: NodeId, transport: Transport) -> impl Iterator<Item = C> + '_ {
+        self.of(peer).filter(move |(_, one)| one.transport == transport).map(|(id, _)| id)
     }
 
     fn best_transport(&self, peer: NodeId) -> Option<Transport> {
@@ -192,6 +236,7 @@ impl<C: Copy + Ord> Connections<C> {
             since: one.since,
             heard: one.heard,
             is_stalled: one.is_stalled,
+            is_blocked: one.is_blocked,
             is_drained: self.draining.contains_key(&id)
                 || (one.is_usable && !host.accepts_calls(id)),
         };
@@ -296,6 +341,8 @@ impl<C: Copy + Ord> MeshNode<C> {
             since: now,
             heard: now,
             is_stalled: false,
+            outrun: None,
+            is_blocked: false,
             is_usable: false,
             closing: None,
         };
@@ -308,7 +355,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         if let Some(Dialled { target, .. }) = dialled {
             self.fallback.end(transport, target.cloned().unwrap_or(DialTarget::Node(peer)));
         }
-        self.fallback.connected_over(now, peer, self.connections.best_transport(peer));
+        let best = self.connections.best_transport(peer);
+        self.fallback.connected_over(now, self.config.id, peer, best);
         if is_first {
             self.evidence(now, Evidence::Linked(peer));
         }
@@ -318,8 +366,13 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Handles a connection that has become usable.
     pub fn handle_usable(&mut self, now: Time, connection: C, host: &impl Host<C>) {
         let Some(one) = self.connections.all.get_mut(&connection) else { return };
-        (one.is_usable, one.heard) = (true, now);
-        let (peer, is_near) = (one.peer, one.is_near);
+        one.is_usable = true;
+        let Connection { peer, is_near, transport, .. } = *one;
+        self.connections.heard(now, connection);
+        if transport == Transport::Tcp {
+            self.challenge_quic(now, peer);
+        }
+
         // The choice among several connections depends on which ones respond.
         self.connections.ids(peer).for_each(|id| self.keepalive.check(now, id));
         let was_connected = self.is_connected(peer);
@@ -358,16 +411,18 @@ impl<C: Copy + Ord> MeshNode<C> {
         host: &impl Host<C>,
     ) {
         let Some(one) = self.connections.remove(connection) else { return };
+        let was_overdue = self.keepalive.is_overdue(connection);
         self.keepalive.forget(connection);
         self.liveness.probe_soon();
         self.connections.draining.remove(&connection);
         let is_closing = |one: &Connection| one.closing.is_some();
         self.connections.has_closing = self.connections.all.values().any(is_closing);
         self.choose_connection(now, one.peer, host);
-        self.fallback.connected_over(now, one.peer, self.connections.best_transport(one.peer));
+        let best = self.connections.best_transport(one.peer);
+        self.fallback.connected_over(now, self.config.id, one.peer, best);
         if self.connections.of(one.peer).next().is_none() {
             self.dialling.disconnected(now, one.peer, rng);
-            self.evidence(now, Evidence::Unlinked(one.peer));
+            self.unlink(now, one.peer, was_overdue);
         }
         self.has_changed = true;
     }
@@ -376,8 +431,29 @@ impl<C: Copy + Ord> MeshNode<C> {
     pub(super) fn handle_stalled(&mut self, now: Time, connection: C) {
         let Some(one) = self.connections.all.get_mut(&connection) else { return };
         one.is_stalled = true;
-        let peer = one.peer;
+        let Connection { peer, transport, .. } = *one;
+        if transport == Transport::Quic {
+            // A response over TCP would show that the peer itself is not the cause.
+            let others = self.connections.ids_over(peer, Transport::Tcp);
+            others.for_each(|id| self.keepalive.check(now, id));
+        }
         self.fall_back(now, peer);
+    }
+
+    /// Asks for a sign of life over QUIC from a peer that has just responded over TCP. The earlier keep-alives may have been
+    /// dropped while it was busy.
+    fn challenge_quic(&mut self, now: Time, peer: NodeId) {
+        self.connections.change_quic(peer, |quic| quic.outrun = quic.outrun.or(Some(now)));
+        let quic = self.connections.ids_over(peer, Transport::Quic);
+        self.out.extend(quic.map(|connection| Output::Probe { connection, probe: ONE_WAY }));
+    }
+
+    /// Marks the QUIC connections to a peer that have not caught up with TCP in time.
+    fn judge_quic(&mut self, now: Time, peer: NodeId) {
+        let wait = line::timeout(self.health.stretch(BLOCKED_AFTER), self.longest_round_trip(peer));
+        self.connections.change_quic(peer, |quic| {
+            quic.is_blocked |= quic.outrun.is_some_and(|since| now >= since.plus(wait));
+        });
     }
 
     /// Whether there is a usable connection to a peer.
@@ -460,6 +536,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let timeout = |peer, base| self.timeout(peer, base);
         let mut close = self.connections.finished_closing(now, host, timeout);
         for peer in self.connections.peers_with_several() {
+            self.judge_quic(now, peer);
             self.choose_connection(now, peer, host);
             let candidates = self.connections.candidates(peer, host);
             let mut grace = self.timeout(peer, self.config.settle_time);

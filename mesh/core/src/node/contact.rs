@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rand::Rng;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 
@@ -55,7 +56,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Limits the backoff of this bridge's connections to cells that are cut off, so that they are
     /// back within seconds however long the outage was.
-    pub(super) fn hurry_bridges(&mut self, now: Time) {
+    pub(super) fn hurry_bridges(&mut self, now: Time, rng: &mut impl Rng) {
         let is_cut_off = |node: &&NodeId| {
             let member = self.remote_member(**node);
             member.is_some_and(|one| !one.is_reached() && one.status() != NodeStatus::Left)
@@ -64,7 +65,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let peers: Vec<NodeId> = peers.take(MAX_HURRIED + 1).copied().collect();
         if peers.len() <= MAX_HURRIED {
             for node in peers {
-                self.dialling.hurry(node, now.plus(BRIDGE_REDIAL_INTERVAL));
+                self.dialling.hurry(now, node, BRIDGE_REDIAL_INTERVAL, rng);
             }
         }
     }

@@ -101,10 +101,14 @@ impl Dialling {
         self.redial.need(now, node);
     }
 
-    /// Brings the next attempt on `node` forward to `latest`.
-    pub(super) fn hurry(&mut self, node: NodeId, latest: Time) {
-        self.due = self.due.min(latest);
-        self.redial.hurry(node, latest);
+    /// Limits the wait for the next attempt on `node`.
+    pub(super) fn hurry(&mut self, now: Time, node: NodeId, within: Duration, rng: &mut impl Rng) {
+        self.due = self.due.min(self.redial.hurry(now, node, within, rng));
+    }
+
+    /// Reports the delay with which this node handles its timeouts.
+    pub(super) fn late(&mut self, by: Duration) {
+        self.redial.late(by);
     }
 
     /// Leaves these nodes of other cells to others.
@@ -199,13 +203,6 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Handles an address that led to this node itself.
     pub fn handle_own_address(&mut self, now: Time, address: &str) {
         self.dialling.redial.answered(now, address, self.config.id);
-    }
-
-    /// Reports the delay with which this node handles its timeouts.
-    pub fn handle_late(&mut self, by: Duration) {
-        self.dialling.redial.late(by);
-        self.keepalive.postpone(by);
-        self.liveness.postpone(by);
     }
 
     /// Never dials these nodes.

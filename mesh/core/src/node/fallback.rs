@@ -8,8 +8,11 @@
 //!
 //! The usual choice among [duplicate connections](crate::redial::which_stays) then moves the traffic.
 //!
+//! A stall after which QUIC responds again was a false alarm: the peer or this node was busy. Each one doubles the wait
+//! before that peer is dialled over TCP, since the handshake would only add to the load.
+//!
 //! Bounds: one waiting and one running attempt for each target of the redial loop, and [`MAX_ATTEMPTS`] running attempts
-//! for each transport.
+//! for each transport. They have a [`DialBudget`] of their own, so that the redial loop can't starve them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +23,7 @@ use wattle_contracts::id::NodeId;
 use super::dialling::ATTEMPT_TIMEOUT;
 use super::{MeshNode, Output};
 use crate::line::{self, Transport};
-use crate::redial::{Dial, DialTarget, HintSource, jittered};
+use crate::redial::{Dial, DialBudget, DialTarget, HintSource, jittered};
 use crate::time::Time;
 
 /// QUIC's head start on a local network.
@@ -29,6 +32,12 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// QUIC's head start while this node is overloaded. A slow handshake then says nothing about UDP, and a second one would
 /// add to the load.
 const LATE_HEAD_START: Duration = Duration::from_secs(4);
+
+/// Maximum number of false alarms that count: TCP then waits 4 s longer.
+const MAX_FALSE_ALARMS: u32 = 3;
+
+/// Time after the last false alarm at which all of them are forgotten.
+const FALSE_ALARMS_LAST: Duration = Duration::from_secs(120);
 
 /// Maximum number of running attempts for each transport. Hints, which anybody can forge, get half of them.
 const MAX_ATTEMPTS: usize = 32;
@@ -58,6 +67,15 @@ pub(super) struct Fallback {
     running: BTreeMap<(Transport, DialTarget), Time>,
     /// The peers that are on TCP, or were recently.
     retries: BTreeMap<NodeId, Retry>,
+    false_alarms: BTreeMap<NodeId, FalseAlarms>,
+    budget: DialBudget,
+}
+
+/// The recent stalls of one peer's QUIC connections that have ended by themselves.
+#[derive(Debug)]
+struct FalseAlarms {
+    count: u32,
+    until: Time,
 }
 
 /// The backoff of the attempts to return to QUIC with one peer.
@@ -100,8 +118,20 @@ impl Fallback {
         self.running.remove(&(transport, target));
     }
 
-    /// Records the best transport among the connections to a peer; `None` if there is no connection.
-    pub(super) fn connected_over(&mut self, now: Time, peer: NodeId, best: Option<Transport>) {
+    /// Records that a stalled QUIC connection to a peer has responded.
+    pub(super) fn note_false_alarm(&mut self, now: Time, peer: NodeId) {
+        let count = (self.count_false_alarms(now, peer) + 1).min(MAX_FALSE_ALARMS);
+        self.false_alarms.insert(peer, FalseAlarms { count, until: now.plus(FALSE_ALARMS_LAST) });
+    }
+
+    /// Records the best transport among the connections of `me` to a peer; `None` if there is no connection.
+    pub(super) fn connected_over(
+        &mut self,
+        now: Time,
+        me: NodeId,
+        peer: NodeId,
+        best: Option<Transport>,
+    ) {
         if best == Some(Transport::Tcp) {
             let new = Retry { state: RetryState::Lost(now), wait: FIRST_RETRY, relapses: 0 };
             self.retries.entry(peer).or_insert(new);
@@ -111,9 +141,11 @@ impl Fallback {
             (RetryState::Returned(_), Some(Transport::Tcp)) => {
                 retry.relapses = (retry.relapses + 1).min(MAX_RELAPSES);
                 retry.wait = FIRST_RETRY * 4u32.pow(retry.relapses);
-                RetryState::Due(now.plus(retry.wait))
+                RetryState::Due(now.plus(staggered(retry.wait, me, peer)))
             }
-            (RetryState::Lost(_), Some(Transport::Tcp)) => RetryState::Due(now.plus(retry.wait)),
+            (RetryState::Lost(_), Some(Transport::Tcp)) => {
+                RetryState::Due(now.plus(staggered(retry.wait, me, peer)))
+            }
             (RetryState::Due(_), Some(Transport::Quic)) => RetryState::Returned(now),
             (RetryState::Due(_) | RetryState::Returned(_), None) => RetryState::Lost(now),
             (RetryState::Lost(_), Some(Transport::Quic)) => {
@@ -124,9 +156,29 @@ impl Fallback {
         };
     }
 
-    fn count_running(&self, transport: Transport) -> usize {
-        self.running.keys().filter(|(over, _)| *over == transport).count()
+    fn count_false_alarms(&self, now: Time, peer: NodeId) -> u32 {
+        let recent = self.false_alarms.get(&peer).filter(|alarms| now < alarms.until);
+        recent.map_or(0, |alarms| alarms.count)
     }
+
+    /// The extra wait before a peer is dialled over TCP.
+    fn patience(&self, now: Time, peer: NodeId) -> Duration {
+        let doublings = self.count_false_alarms(now, peer).checked_sub(1);
+        doublings.map_or(Duration::ZERO, |doublings| HEAD_START * 2u32.pow(doublings))
+    }
+
+    /// Whether another attempt may begin, if `places` of them may run at once.
+    fn has_room(&self, now: Time, transport: Transport, places: usize) -> bool {
+        let running = self.running.keys().filter(|(over, _)| *over == transport).count();
+        running < places && self.budget.allows(now)
+    }
+}
+
+/// Adds up to half to a wait, by a share that differs for each pair of nodes. Shops that fall back together then don't
+/// return together.
+fn staggered(wait: Duration, me: NodeId, peer: NodeId) -> Duration {
+    let byte = |node: NodeId| node.as_bytes().last().copied().unwrap_or(0);
+    wait + wait * u32::from(byte(me) ^ byte(peer)) / 512
 }
 
 impl<C: Copy + Ord> MeshNode<C> {
@@ -146,18 +198,23 @@ impl<C: Copy + Ord> MeshNode<C> {
         if !dial.addresses.iter().any(|address| Transport::Tcp.is_offered_at(address)) {
             return;
         }
-        let base = if self.addresses().is_late() { LATE_HEAD_START } else { HEAD_START };
-        let round_trip = match dial.target {
-            DialTarget::Node(node) => self.membership.node(node).and_then(|one| one.round_trip()),
-            DialTarget::Address(_) => None,
+        let base = if self.health.is_late() { LATE_HEAD_START } else { HEAD_START };
+        let wait = match dial.target {
+            DialTarget::Node(node) => {
+                let round_trip = self.membership.node(node).and_then(|one| one.round_trip());
+                line::timeout(base, round_trip.unwrap_or_default())
+                    + self.fallback.patience(now, node)
+            }
+            DialTarget::Address(_) => base,
         };
-        let at = now.plus(line::timeout(base, round_trip.unwrap_or_default()));
-        self.fallback.waiting.entry(dial.target.clone()).or_insert(at);
+        self.fallback.waiting.entry(dial.target.clone()).or_insert(now.plus(wait));
     }
 
     /// Dials a peer over TCP, if its QUIC connections have stalled. An overloaded node first waits for them to recover.
     pub(super) fn fall_back(&mut self, now: Time, peer: NodeId) {
-        let wait = if self.addresses().is_late() { HEAD_START } else { Duration::ZERO };
+        let own =
+            if self.health.is_late() { self.health.stretch(HEAD_START) } else { Duration::ZERO };
+        let wait = own.max(self.fallback.patience(now, peer));
         let has_tcp =
             self.addresses().addresses(peer).iter().any(|at| Transport::Tcp.is_offered_at(at));
         if has_tcp && self.may_redial(peer) {
@@ -168,6 +225,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Begins the attempts that are due.
     pub(super) fn dial_fallbacks(&mut self, now: Time, rng: &mut impl Rng) {
         self.fallback.running.retain(|_, timeout| now < *timeout);
+        self.fallback.false_alarms.retain(|_, alarms| now < alarms.until);
         let due = self.fallback.waiting.iter().filter(|(_, at)| **at <= now);
         let source = |target| self.addresses().source(target);
         let mut due: Vec<_> = due
@@ -179,7 +237,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             let places = MAX_ATTEMPTS / if self.addresses().is_trusted(&target) { 1 } else { 2 };
             if !self.needs_tcp(&target) {
                 self.fallback.waiting.remove(&target);
-            } else if self.fallback.count_running(Transport::Tcp) < places {
+            } else if self.fallback.has_room(now, Transport::Tcp, places) {
                 self.fallback.waiting.remove(&target);
                 self.dial_over(now, Transport::Tcp, target);
             }
@@ -209,7 +267,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let due = retries.iter().filter(|(_, retry)| is_due(retry));
         let due: Vec<NodeId> = due.map(|(peer, _)| *peer).collect();
         for peer in due {
-            if self.fallback.count_running(Transport::Quic) >= MAX_ATTEMPTS {
+            if !self.fallback.has_room(now, Transport::Quic, MAX_ATTEMPTS) {
                 return;
             }
             let is_metered = self.is_metered(peer);
@@ -236,6 +294,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         {
             return;
         }
+        self.fallback.budget.spend(now);
         self.fallback.running.insert(key, now.plus(ATTEMPT_TIMEOUT));
         self.out.push_back(Output::DialOver(transport, Dial { target, addresses }));
     }

@@ -71,6 +71,11 @@ impl Gossip {
         self.round_at().min(push)
     }
 
+    /// Extends the time until a missed node counts as dead.
+    pub(super) fn postpone(&mut self, by: Duration) {
+        self.missed.values_mut().for_each(|deadline| *deadline = deadline.plus(by));
+    }
+
     fn round_at(&self) -> Time {
         if self.is_stirred { self.last_round.plus(self.round) } else { self.next_round }
     }

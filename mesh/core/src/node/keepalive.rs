@@ -14,7 +14,12 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Handles the arrival of bytes on a connection, acknowledgements included. `round_trip` is the
     /// transport's estimate.
     pub fn handle_received(&mut self, now: Time, connection: C, bytes: u64, round_trip: Duration) {
-        let Some(peer) = self.connections.heard(now, connection) else { return };
+        let Some(peer) = self.peer_of(connection) else { return };
+        if self.connections.is_stalled_quic(connection) {
+            self.fallback.note_false_alarm(now, peer);
+        }
+
+        self.connections.heard(now, connection);
         self.keepalive.received(now, connection, bytes, round_trip);
         self.heard_from(now, peer);
     }

@@ -1,6 +1,6 @@
 //! The liveness of other nodes: their statements, the probes, and this node's reachability report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::Rng;
@@ -10,6 +10,7 @@ use wattle_contracts::signed_statement::SignedStatement;
 
 use super::{MeshNode, Output, Statements};
 use crate::keepalive::ONE_WAY;
+use crate::local_health::LocalHealth;
 use crate::membership::probe::{Action, Config, ProbedMember, Prober};
 use crate::membership::reach::{ReachReport, Reporter};
 use crate::membership::{self, Evidence, LEFT, MemberState, MembershipChange, NodeStatus};
@@ -30,6 +31,8 @@ pub(super) struct Liveness {
     settles: Time,
     /// The next time at which the prober has work, unless something changes first.
     probes: Time,
+    /// The nodes of other cells whose last connection was closed while they responded. Bounded by the admitted nodes.
+    parted: BTreeSet<NodeId>,
 }
 
 impl Liveness {
@@ -42,6 +45,7 @@ impl Liveness {
             unfinished_handshakes: Time::ZERO,
             settles: Time::ZERO,
             probes: Time::ZERO,
+            parted: BTreeSet::new(),
         }
     }
 
@@ -55,8 +59,23 @@ impl Liveness {
     }
 
     /// Extends the running probes by a time in which this process did not run.
-    pub(super) fn postpone(&mut self, by: Duration) {
-        self.prober.postpone(by);
+    pub(super) fn postpone(&mut self, by: Duration, health: LocalHealth) {
+        self.prober.postpone(by, health);
+    }
+
+    /// The change to report, if any. Connections between cells come and go with the calls, and the summary of its cell
+    /// tells the status of a node without one. The end of such a connection is therefore no news about the node.
+    fn reportable(&mut self, change: MembershipChange) -> Option<MembershipChange> {
+        match change {
+            MembershipChange::NodeStatus { node, to, .. } if self.parted.contains(&node) => {
+                if matches!(to, NodeStatus::Alive | NodeStatus::Left) {
+                    self.parted.remove(&node);
+                }
+                let from = Some(NodeStatus::Alive);
+                (to == NodeStatus::Left).then_some(MembershipChange::NodeStatus { node, from, to })
+            }
+            change => Some(change),
+        }
     }
 
     fn report_at(&self) -> Time {
@@ -188,6 +207,15 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.note(changes);
     }
 
+    /// Handles the end of the last connection to a peer.
+    pub(super) fn unlink(&mut self, now: Time, peer: NodeId, was_overdue: bool) {
+        let answers = self.membership.node(peer).is_some_and(MemberState::answers);
+        if answers && !was_overdue && !self.is_near(peer) {
+            self.liveness.parted.insert(peer);
+        }
+        self.evidence(now, Evidence::Unlinked(peer));
+    }
+
     /// Records a sign of life from a peer.
     pub(super) fn heard_from(&mut self, now: Time, peer: NodeId) {
         let mut actions = Vec::new();
@@ -285,7 +313,7 @@ impl<C: Copy + Ord> MeshNode<C> {
                 self.liveness.statements.entry(*node).or_default().take(statement);
             }
             self.note_for_gossip(&change);
-            self.out.push_back(Output::Member(change));
+            self.out.extend(self.liveness.reportable(change).map(Output::Member));
         }
     }
 }

@@ -1,6 +1,7 @@
 mod draining;
 mod gossip;
 mod offline;
+mod overload;
 
 use std::collections::BTreeSet;
 

@@ -12,10 +12,6 @@ use crate::time::Time;
 /// choice a moment later.
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
 
-/// Until the choice is settled, a connection counts as responding if it was heard at most this long
-/// before the newest came up. TCP is dialled only after a longer silence.
-const RECENTLY: Duration = Duration::from_secs(1);
-
 /// One of several connections between the same two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DuplicateConnection<C> {
@@ -31,6 +27,8 @@ pub struct DuplicateConnection<C> {
     pub heard: Time,
     /// Whether a response on it is overdue.
     pub is_stalled: bool,
+    /// Whether it is over QUIC, and has stayed silent while the peer responded over TCP.
+    pub is_blocked: bool,
     /// Whether one of the two nodes has asked the other to make no more calls on it. That can't be
     /// undone.
     pub is_drained: bool,
@@ -39,8 +37,8 @@ pub struct DuplicateConnection<C> {
 /// The connection to a peer that stays, and the time at which that was settled: `grace` after the
 /// newest came up, to see which ones respond.
 ///
-/// Both sides make the same choice without communicating. They prefer a connection that responds,
-/// then one that is not drained, then QUIC, then one that the lower node id dialled, then the newest. A node
+/// Both sides make the same choice without communicating. They prefer QUIC unless it is blocked or drained, then a
+/// connection that responds, then one that is not drained, then one that the lower node id dialled, then the newest. A node
 /// that was killed and restarted dials again while its old connection still looks alive, so a
 /// connection only counts as responding if something arrived on it since the newest came up.
 pub fn which_stays<C: Copy + Ord>(
@@ -50,9 +48,11 @@ pub fn which_stays<C: Copy + Ord>(
 ) -> Option<(C, Time)> {
     let newest = connections.iter().map(|one| one.since).max()?;
     let since = newest.plus(grace);
+    let best = best_transport(connections);
     let rank = |one: &&DuplicateConnection<C>| {
         let answers = one.heard >= newest && !one.is_stalled;
-        (Reverse(answers), one.is_drained, one.transport, one.dialler, Reverse(one.since), one.id)
+        let is_second_best = one.transport != best;
+        (is_second_best, Reverse(answers), one.is_drained, one.dialler, Reverse(one.since), one.id)
     };
     let stays = connections.iter().min_by_key(rank)?;
     (now >= since).then_some((stays.id, since))
@@ -60,7 +60,7 @@ pub fn which_stays<C: Copy + Ord>(
 
 /// The connections in order of preference for new traffic. First is the one that stays. Until that
 /// is settled, or if it is unusable, the newest is preferred, because it has just proven that it
-/// works, but TCP only if no QUIC connection responds.
+/// works, but TCP only if QUIC is blocked.
 pub fn by_preference<C: Copy + Ord>(
     connections: &[DuplicateConnection<C>],
     now: Time,
@@ -68,11 +68,9 @@ pub fn by_preference<C: Copy + Ord>(
 ) -> Vec<C> {
     let stays = which_stays(connections, now, grace).map(|(stays, _)| stays);
     let mut all: Vec<&DuplicateConnection<C>> = connections.iter().collect();
-    let newest = all.iter().map(|one| one.since).max().unwrap_or(now);
-    let responding = all.iter().filter(|one| !one.is_stalled && one.heard.plus(RECENTLY) >= newest);
-    let best = responding.map(|one| one.transport).min();
+    let best = best_transport(connections);
     all.sort_by_key(|one| {
-        (Some(one.id) != stays, Some(one.transport) != best, Reverse(one.since), Reverse(one.id))
+        (Some(one.id) != stays, one.transport != best, Reverse(one.since), Reverse(one.id))
     });
     all.into_iter().map(|one| one.id).collect()
 }
@@ -87,7 +85,16 @@ pub fn superfluous<C: Copy + Ord>(
     let Some((stays, _)) = stays.filter(|(_, since)| now >= since.plus(CLOSE_DELAY)) else {
         return Vec::new();
     };
+    // Draining can't be undone, and this one may yet turn out to be blocked or dead.
+    if connections.iter().any(|one| one.id == stays && one.is_stalled) {
+        return Vec::new();
+    }
     connections.iter().map(|one| one.id).filter(|id| *id != stays).collect()
+}
+
+fn best_transport<C>(connections: &[DuplicateConnection<C>]) -> Transport {
+    let open = connections.iter().filter(|one| !one.is_blocked && !one.is_drained);
+    open.map(|one| one.transport).min().unwrap_or(Transport::Quic)
 }
 
 #[cfg(test)]
@@ -114,6 +121,7 @@ mod tests {
             since,
             heard,
             is_stalled: false,
+            is_blocked: false,
             is_drained: false,
         }
     }
@@ -149,11 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn tcp_is_used_and_kept_only_while_quic_does_not_respond() {
+    fn tcp_is_used_and_kept_only_while_quic_is_blocked() {
         let tcp = DuplicateConnection { transport: Transport::Tcp, ..connection(2, 4, 3, true) };
         let quic = connection(1, 9, 1, true);
         let stalled = DuplicateConnection { is_stalled: true, ..quic };
-        for (quic, best) in [(quic, 1), (stalled, 2), (connection(1, 9, 1, false), 2)] {
+        let blocked = DuplicateConnection { is_blocked: true, ..stalled };
+        assert_eq!(superfluous(&[stalled, tcp], at(1000), GRACE), [0; 0]);
+        assert_eq!(superfluous(&[blocked, tcp], at(1000), GRACE), [1]);
+        for (quic, best) in [(quic, 1), (stalled, 1), (blocked, 2)] {
             assert_eq!(by_preference(&[quic, tcp], at(3), GRACE)[0], best);
             assert_eq!(stays(&[quic, tcp]), Some(best));
         }

@@ -1,0 +1,85 @@
+//! A node's estimate of its own overload, after the local health of Lifeguard (Dadgar, Phillips, Currey, 2018).
+//!
+//! A node whose timers fire late also reads its sockets late, and its peers often share the cause: the same machine, or the
+//! same burst of work. Silence then says little about a peer or a line, and acting on it adds handshakes to the load. So
+//! the timeouts of failure detection grow with the worst recent delay, and shrink again while the timers are punctual.
+
+use std::time::Duration;
+
+use crate::time::Time;
+
+/// Maximum delay of a timer that still counts as punctual.
+pub const TOLERANCE: Duration = Duration::from_millis(100);
+
+/// The delay that adds its base to a timeout once more.
+const LATENESS_PER_STEP_MILLIS: u32 = 500;
+
+/// Maximum delay that counts. It makes timeouts four times as long.
+const MAX_LATENESS: Duration = Duration::from_millis(1500);
+
+/// A delay is forgotten after the node has run for this many times as long.
+const RECOVERY_FACTOR: u32 = 10;
+
+/// How late this node has recently been.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LocalHealth {
+    lateness: Duration,
+    updated: Time,
+}
+
+impl LocalHealth {
+    /// Records the delay with which a timer has fired at `now`.
+    pub fn record(&mut self, now: Time, delay: Duration) {
+        let has_run = now.since(self.updated).saturating_sub(delay);
+        self.updated = now;
+        self.lateness = self.lateness.saturating_sub(has_run / RECOVERY_FACTOR);
+
+        if delay > TOLERANCE {
+            self.lateness = self.lateness.max(delay.min(MAX_LATENESS));
+        }
+    }
+
+    /// Whether this node has recently been late.
+    pub fn is_late(self) -> bool {
+        !self.lateness.is_zero()
+    }
+
+    /// The timeout that is `base` on a punctual node.
+    pub fn stretch(self, base: Duration) -> Duration {
+        let millis = u32::try_from(self.lateness.as_millis()).unwrap_or(u32::MAX);
+        base.saturating_add(base.saturating_mul(millis) / LATENESS_PER_STEP_MILLIS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const TICK: Duration = Duration::from_millis(200);
+
+    proptest! {
+        #[test]
+        fn timeouts_grow_at_most_fourfold_and_are_exact_again_after_15_punctual_seconds(
+            delays in prop::collection::vec(0u64..3000, 1..20),
+        ) {
+            let mut health = LocalHealth::default();
+            let mut now = Time::ZERO;
+            for delay in delays.into_iter().map(Duration::from_millis) {
+                now = now.plus(TICK + delay);
+                health.record(now, delay);
+                prop_assert!(health.stretch(SECOND) <= 4 * SECOND);
+                prop_assert!(delay <= TOLERANCE || health.stretch(SECOND) > SECOND);
+            }
+
+            for _ in 0..75 {
+                now = now.plus(TICK + TOLERANCE);
+                health.record(now, TOLERANCE);
+            }
+            prop_assert!(!health.is_late());
+            prop_assert_eq!(health.stretch(SECOND), SECOND);
+        }
+    }
+}
