@@ -5,6 +5,7 @@
 //!
 //! The values of a site are filled in before that ([`fill_values`]), by the rollout, which knows the ones that are proven.
 
+pub mod cost;
 mod supply;
 mod values;
 mod zone;

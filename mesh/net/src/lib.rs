@@ -60,7 +60,7 @@ pub use dial_failure::{DialFailure, FailedDial, OtherProtocol, ProxyFailure};
 pub use discovery::{AddressError, JoinTarget, over_tcp};
 pub use error::{FetchError, MeshError, PutError, SayError, StoreError, WrongData};
 pub use libp2p::Multiaddr;
-pub use line::{ByteCount, Traffic, TrafficKind};
+pub use line::{ByteCount, Charges, Traffic, TrafficKind};
 pub use mesh::Mesh;
 pub use messages::{
     CarryError, ChangeError, DeliveredMessage, KeptMessage, LogError, LogHost, LogState, LogStep,

@@ -1,12 +1,13 @@
 //! The measurements of each connection: its round trip, and its bytes by kind of traffic.
 
+mod charges;
 mod counted;
 mod traffic;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use libp2p::PeerId;
@@ -14,6 +15,7 @@ use libp2p::core::ConnectedPoint;
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::line::Transport;
 
+pub use charges::Charges;
 pub(crate) use counted::Counted;
 use traffic::Counters;
 pub use traffic::{ByteCount, Traffic, TrafficKind};
@@ -45,12 +47,19 @@ pub(crate) struct Line {
     gauge: Box<dyn Gauge>,
     is_metered: AtomicBool,
     counters: Counters,
+    /// Set if the connection leaves the cell.
+    charges: OnceLock<Arc<Charges>>,
 }
 
 impl Line {
     pub(crate) fn new(transport: Transport, gauge: impl Gauge + 'static) -> Arc<Self> {
-        let (gauge, is_metered) = (Box::new(gauge), AtomicBool::new(false));
-        Arc::new(Self { transport, gauge, is_metered, counters: Counters::default() })
+        Arc::new(Self {
+            transport,
+            gauge: Box::new(gauge),
+            is_metered: AtomicBool::new(false),
+            counters: Counters::default(),
+            charges: OnceLock::new(),
+        })
     }
 
     pub(crate) fn transport(&self) -> Transport {
@@ -78,6 +87,17 @@ impl Line {
     pub(crate) fn traffic(&self) -> Traffic {
         self.counters.traffic(self.read())
     }
+
+    /// The charges to which its calls add, if the connection leaves the cell.
+    pub(crate) fn charges(&self) -> Option<&Charges> {
+        self.charges.get().map(|charges| &**charges)
+    }
+
+    /// The bytes of its IP packets in both directions, if it leaves the cell.
+    fn far_bytes(&self) -> u64 {
+        let reading = self.charges().map(|_| self.read()).unwrap_or_default();
+        reading.sent_bytes + reading.received_bytes
+    }
 }
 
 /// The lines of all connections, and the traffic of those that have ended.
@@ -91,6 +111,10 @@ struct Table {
     peers: BTreeMap<NodeId, PeerLines>,
     /// The round trip of the latest TLS handshake that this node has started.
     handshake_round_trip: Option<Duration>,
+    /// The bytes of the connections to other cells that have ended.
+    ended_far_bytes: u64,
+    /// The bytes of the calls to and from other cells, by their targets.
+    charges: Arc<Charges>,
 }
 
 #[derive(Debug, Default)]
@@ -123,6 +147,7 @@ impl Lines {
         &self,
         (node, peer): (NodeId, PeerId),
         point: &ConnectedPoint,
+        is_near: bool,
     ) -> Option<Arc<Line>> {
         let mut table = self.table();
         table.arriving.retain(|(.., line)| line.strong_count() > 0);
@@ -135,6 +160,9 @@ impl Lines {
         };
         let place = table.arriving.iter().position(is_it)?;
         let line = table.arriving.remove(place).2.upgrade()?;
+        if !is_near {
+            line.charges.get_or_init(|| table.charges.clone());
+        }
         table.peers.entry(node).or_default().open.push(line.clone());
         Some(line)
     }
@@ -142,6 +170,7 @@ impl Lines {
     /// Adds the traffic of a connection that has ended to its peer's.
     pub(crate) fn close(&self, node: NodeId, line: &Arc<Line>) {
         let mut table = self.table();
+        table.ended_far_bytes += line.far_bytes();
         let is_full = table.peers.len() > MAX_PEERS;
         let Some(lines) = table.peers.get_mut(&node) else { return };
         lines.open.retain(|open| !Arc::ptr_eq(open, line));
@@ -159,6 +188,17 @@ impl Lines {
             total
         };
         self.table().peers.iter().map(|(node, lines)| (*node, total(lines))).collect()
+    }
+
+    /// The bytes of all IP packets to and from other cells since this node started.
+    pub(crate) fn far_bytes(&self) -> u64 {
+        let table = self.table();
+        let open = table.peers.values().flat_map(|lines| &lines.open);
+        table.ended_far_bytes + open.map(|line| line.far_bytes()).sum::<u64>()
+    }
+
+    pub(crate) fn charges(&self) -> Arc<Charges> {
+        self.table().charges.clone()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {

@@ -17,8 +17,8 @@ use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, ContractId, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_node_api::{
-    AnswerLine, Base64Wire, Client, ClientError, DataLine, MAX_QUESTIONS, Names, NodesReply,
-    QUESTIONS, QuestionRequest,
+    AnswerLine, AppsReply, Base64Wire, Client, ClientError, DataLine, MAX_QUESTIONS, Names,
+    NodesReply, QUESTIONS, QuestionRequest, STORES_OF_ALL,
 };
 use wattle_node_local::data_dir;
 use wattle_node_local::timestamp;
@@ -234,6 +234,12 @@ impl Asker {
         }
         Gathered { lines, failed, refused }
     }
+}
+
+/// The target of a question about a node as a whole. The right to query any one of `apps` is enough for that.
+pub(super) fn status_target(apps: &AppsReply) -> Result<ComponentId> {
+    let mut components = apps.apps.iter().filter(|app| app.may_ask).flat_map(|app| &app.components);
+    Ok(components.next().map_or_else(|| STORES_OF_ALL.parse(), |one| Ok(one.id.clone()))?)
 }
 
 /// Fails if a query `is_refused` in a hardened mesh. In any other, released scripts rely on getting only a note.

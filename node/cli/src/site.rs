@@ -4,6 +4,7 @@ mod add;
 mod args;
 mod close;
 mod confirm;
+mod cost;
 mod export;
 pub(crate) mod flag;
 mod gateways;
@@ -34,7 +35,7 @@ pub(crate) use self::values::KnownValues;
 pub(super) enum SiteVerb {
     /// List all sites, with their machines.
     Ls(ls::Ls),
-    /// Show a site, its values and each of its machines, also those that are off.
+    /// Show a site, its values, each of its machines, and the bytes on its line and disks.
     Show(show::Show),
     /// Show the URL of a site, the machine that has its address, and its certificate.
     Gateways(gateways::Gateways),

@@ -11,6 +11,7 @@ mod artifacts;
 mod bundles;
 mod calls;
 mod closing;
+mod cost;
 mod deploy;
 mod diagnosis;
 mod exporters;

@@ -45,6 +45,7 @@ use crate::bundles::{
     OfficeCopyCargo, SecretCargo, SegmentCargo,
 };
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
+use crate::cost::CostRecorder;
 use crate::deploy::Deployer;
 use crate::exporters::MetricSources;
 use crate::gateway::{GatewayOptions, RequestHandler, SiteGateway, WebSocketServer};
@@ -291,6 +292,7 @@ impl Node {
         };
         let followers = FollowerHost::new(data.clone());
         let log_copies = LogCopies(data_dir.bundles().join("logs"));
+        let cost = Arc::new(CostRecorder::new(state.clone(), providers.replicas().clone()));
         let questions = Arc::new(QuestionService::new(
             state.clone(),
             authorizer.clone(),
@@ -304,6 +306,7 @@ impl Node {
             log_copies.clone(),
             site_gateway.clone(),
             Reserve::of(data_dir.root()),
+            cost.clone(),
         ));
         let spool = data_dir.bundles().join("spool");
         let log_cargo = Arc::new(LogCargo::new(state.clone(), logs.clone(), spool, log_copies));
@@ -412,6 +415,7 @@ impl Node {
             authorizer,
             providers: providers.clone(),
             followers: archives,
+            cost,
             telemetry,
         });
 

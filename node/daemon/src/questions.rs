@@ -42,6 +42,7 @@ use crate::api::FROM_SOCKET;
 use crate::apps::call_stats;
 use crate::bundles::LogCopies;
 use crate::calls::CallAuthorizer;
+use crate::cost::CostRecorder;
 use crate::gateway::SiteGateway;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
@@ -84,6 +85,7 @@ pub(crate) struct QuestionService {
     log_copies: LogCopies,
     gateway: Arc<SiteGateway>,
     reserve: Reserve,
+    cost: Arc<CostRecorder>,
 }
 
 impl QuestionService {
@@ -101,6 +103,7 @@ impl QuestionService {
         log_copies: LogCopies,
         gateway: Arc<SiteGateway>,
         reserve: Reserve,
+        cost: Arc<CostRecorder>,
     ) -> Self {
         Self {
             state,
@@ -115,6 +118,7 @@ impl QuestionService {
             log_copies,
             gateway,
             reserve,
+            cost,
         }
     }
 
@@ -152,6 +156,9 @@ impl QuestionService {
             Kind::Calls => Ok(self.answer_calls(question)),
             Kind::PeerCalls => Ok(self.answer_peer_calls()),
             Kind::Machine => Ok(self.answer_machine()),
+            Kind::Cost => {
+                Ok(BodyStream::new(futures::stream::iter([json_line(&self.cost.recent())])))
+            }
             Kind::Gateway => {
                 Ok(BodyStream::new(futures::stream::iter([json_line(&self.gateway.describe())])))
             }

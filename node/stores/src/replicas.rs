@@ -311,6 +311,11 @@ impl ReplicaHost {
         }
     }
 
+    /// The store whose replica has its data under the name `storage`.
+    pub fn store_kept_as(&self, storage: &ComponentId) -> Option<ComponentId> {
+        self.groups().by_storage.get(storage).map(|group| group.name.store.clone())
+    }
+
     /// Reports that the data under the name `storage` is damaged, so that it is copied again.
     pub async fn detach(&self, storage: &ComponentId) {
         let group = self.groups().by_storage.get(storage).cloned();

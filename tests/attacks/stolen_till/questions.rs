@@ -24,7 +24,7 @@ const STORE: &str = "chain/prices";
 
 const CONTRACT: &str = "wattle:node/questions";
 
-const QUESTIONS: &str = "assign-store backup-store calls check-stores continue-store copy-store delete-store \
+const QUESTIONS: &str = "assign-store backup-store calls check-stores continue-store copy-store cost delete-store \
     import-store kv list-databases logs machine migrations move-store office-copies offline-logs open-store \
     outbox outbox-change outbox-change-one outbox-order outbox-parked outbox-show outbox-waiting peer-calls read-only-sql \
     repair-store restore-point restore-store sql store-conflicts store-followers stores take-over-store";

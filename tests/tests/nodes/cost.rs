@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -83,6 +84,42 @@ impl Chain {
     }
 }
 
+/// The cost of `site` in `wattle site show`.
+async fn shown_cost(machine: &Machine, site: &str) -> Value {
+    let mut shown: Value = machine.wattle(&["site", "show", site, "--json"]).await.json();
+    shown["cost"].take()
+}
+
+/// The bytes on the line and on the disks of those parts of `cost` that are `wanted`.
+fn bytes_of(cost: &Value, wanted: impl Fn(&Value) -> bool) -> [u64; 2] {
+    let parts = || cost["parts"].as_array().unwrap().iter().filter(|part| wanted(part));
+    ["line_bytes", "disk_bytes"].map(|name| parts().map(|part| part[name].as_u64().unwrap()).sum())
+}
+
+/// Checks the growth of a shop's reported cost against the bytes that were `measured` from outside meanwhile.
+fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) {
+    let growth = |wanted: fn(&Value) -> bool| {
+        let [earlier, later] = [before, after].map(|cost| bytes_of(cost, wanted));
+        [later[0] - earlier[0], later[1] - earlier[1]]
+    };
+    let [line, disk] = growth(|_| true);
+    let [store_line, store_disk] = growth(|part| part["store"] == "chain/shop");
+    let [calls_line, _] = growth(|part| part["app"] == "chain" && part["store"].is_null());
+    let [link, one, other, _] = measured;
+    let figures = format!(
+        "line: {line} of {link}, store {store_line}, messages {calls_line}; disks: {disk} of {}, store {store_disk}",
+        one + other
+    );
+    println!("{figures}");
+
+    // The link also carries Ethernet's headers and ARP.
+    assert!((80..=105).contains(&(100 * line / link)), "{figures}");
+    assert!((90..=105).contains(&(100 * disk / (one + other))), "{figures}");
+    // The store pays for its data files and its journal, and not for its log.
+    assert!(store_disk > disk / 4, "{figures}");
+    assert!(calls_line > 0 && store_line + calls_line < line, "{figures}");
+}
+
 #[tokio::test]
 async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     const SALES: u64 = 12;
@@ -90,7 +127,9 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     if !networks(test) || !Clock::is_available(test) {
         return;
     }
-    let chain = Chain::start("").await;
+    let mut chain = Chain::start("").await;
+    let start = chain.cost();
+    let shown_at_start = shown_cost(&chain.tills[0], "south").await;
 
     // The first period still has the traffic of the shop's opening. Each is longer than the delay of a flush.
     eventually("the sales are cheap", 10 * PATIENCE, async || {
@@ -109,6 +148,31 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
         let receipts = succeeds(&chain.tills[0], "GET", "/").await;
         let books = succeeds(&chain.office.machine, "GET", "/office").await;
         holds(books == receipts, format!("{books} against {receipts}"))
+    })
+    .await;
+
+    let shown = shown_cost(&chain.tills[0], "south").await;
+    check_reported(&shown_at_start, &shown, chain.cost_since(start));
+
+    // The office pays for the tiebreaker and the history under the store's name.
+    let office = &chain.office.machine;
+    let metrics: Value = office.wattle(&["node", "metrics", "--json"]).await.json();
+    for name in [
+        r#"line_bytes{app="chain",store=""}"#,
+        r#"disk_written_bytes{app="chain",store="chain/shop"}"#,
+    ] {
+        assert!(metrics["counters"][name].as_u64() > Some(0), "{name} in {metrics}");
+    }
+
+    // The connections that have ended still count, and a till that is off is named.
+    let [line, _] = bytes_of(&shown_cost(office, "hq").await, |_| true);
+    chain.tills[1].stop(Signal::TERM).await;
+    assert!(bytes_of(&shown_cost(office, "hq").await, |_| true)[0] > line);
+    eventually("the office shows the cost of one till", PATIENCE, async || {
+        let text = office.wattle(&["site", "show", "south"]).await.ok();
+        println!("{text}");
+        let parts = ["store shop", "1 of 2 nodes", "the cost of south-2 is missing"];
+        holds(parts.iter().all(|part| text.contains(part)), text)
     })
     .await;
 }
@@ -146,5 +210,12 @@ async fn a_timer_that_runs_every_second_in_a_shop_costs_its_line_under_5_mb_a_da
     })
     .await;
 
-    assert!(last_run(&chain.office.machine).await.is_some());
+    let office = &chain.office.machine;
+    assert!(last_run(office).await.is_some());
+
+    eventually("a store without replicas pays for its writes", PATIENCE, async || {
+        let cost = shown_cost(office, "south").await;
+        holds(bytes_of(&cost, |part| part["store"] == "chain/notes")[1] >= 4096, cost)
+    })
+    .await;
 }

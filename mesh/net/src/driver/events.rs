@@ -115,7 +115,8 @@ impl Driver {
 
     fn on_connected(&mut self, peer: PeerId, id: ConnectionId, endpoint: &ConnectedPoint) {
         let Some(node) = admitted(&peer) else { return };
-        let Some(line) = self.lines.open((node, peer), endpoint) else {
+        let near = self.cell_directory.is_near(node);
+        let Some(line) = self.lines.open((node, peer), endpoint, near) else {
             self.swarm.close_connection(id);
             return self.on_dial_failed(id, &DialError::Aborted);
         };
@@ -124,7 +125,7 @@ impl Driver {
         let connection = OpenConnection {
             node,
             peer,
-            near: self.cell_directory.is_near(node),
+            near,
             line,
             received_bytes: 0,
             control: None,

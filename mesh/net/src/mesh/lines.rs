@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use wattle_contracts::control::{Control, Probe};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::line;
 
 use super::Mesh;
@@ -80,5 +80,15 @@ impl Mesh {
     /// The traffic with each peer since this node started.
     pub fn traffic(&self) -> BTreeMap<NodeId, Traffic> {
         self.inner.lines.traffic()
+    }
+
+    /// The bytes of the IP packets to and from other cells since this node started.
+    pub fn line_bytes(&self) -> u64 {
+        self.inner.lines.far_bytes()
+    }
+
+    /// The bytes of the calls to and from other cells since the last call of this, by their targets.
+    pub fn take_line_charges(&self) -> BTreeMap<ComponentId, u64> {
+        self.inner.lines.charges().take()
     }
 }

@@ -4,11 +4,13 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use clap::Args;
+use serde::Serialize;
 use wattle_node_api::{
     AppsReply, Client, MemberInfo, RosterSiteInfo, SiteUpdateInfo, SiteUpdateState,
 };
 
 use super::confirm::claims;
+use super::cost::SiteCost;
 use super::ls::PARTIAL;
 use super::roster::{NamedSite, fetch_roster, member_name, quoted};
 use super::values::KnownValues;
@@ -23,16 +25,26 @@ pub(crate) struct Show {
     node: NodeArgs,
 }
 
+/// The output of `--json`.
+#[derive(Serialize)]
+struct ShownSite<'a> {
+    #[serde(flatten)]
+    site: &'a RosterSiteInfo,
+    cost: SiteCost,
+}
+
 impl Show {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
         let roster = fetch_roster(&client).await?;
         let site = self.site.find(&roster)?;
+        let cost = SiteCost::fetch(&self.node, site).await;
         if self.node.json {
-            return print_json(site);
+            return print_json(&ShownSite { site, cost });
         }
 
         let mut text = describe(site, &values_in_force(&client, site).await?);
+        text += &cost.describe(site);
         if roster.partial && site.members.iter().any(|member| member.status.is_none()) {
             let _ = writeln!(text, "\n{PARTIAL}");
         }

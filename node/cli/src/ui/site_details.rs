@@ -10,11 +10,10 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreSite;
 use wattle_node_api::{
     AppsReply, DeclaredStore, MACHINE_QUESTION, MachineResources, NodesReply, ProviderInfo,
-    STORES_OF_ALL,
 };
 
 use crate::NodeArgs;
-use crate::questions::Asker;
+use crate::questions::{Asker, status_target};
 use crate::store::history::FoundFollowers;
 use crate::store::query_string;
 
@@ -40,10 +39,7 @@ pub(super) async fn resources(
     let apps: AppsReply = client.get("/v1/apps").await?;
     let asker = Asker::new(args, &nodes)?;
 
-    // The right to query any one app is enough.
-    let mut components = apps.apps.iter().filter(|app| app.may_ask).flat_map(|app| &app.components);
-    let about =
-        components.next().map_or_else(|| STORES_OF_ALL.parse(), |one| Ok(one.id.clone()))?;
+    let about = status_target(&apps)?;
     let ask = |node| asker.question(node, &about, MACHINE_QUESTION, &());
     let questions = machines(&nodes, site).into_iter().map(ask).collect::<Result<_, _>>()?;
     Ok(asker.gather(questions, ANSWER_TIMEOUT).await.lines.into_iter().collect())

@@ -1,5 +1,6 @@
 //! The metrics of a node: one list for `wattle metrics`, Prometheus and collectors.
 
+mod cost;
 mod followers;
 mod problems;
 mod replicas;
@@ -14,7 +15,7 @@ use std::time::SystemTime;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot, Traffic};
-use wattle_node_api::{FollowerInfo, ProblemInfo};
+use wattle_node_api::{CostPart, FollowerInfo, ProblemInfo};
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::system::resident_memory;
@@ -25,6 +26,7 @@ use wattle_runtime::{LatencyHistogram, Measures};
 use self::replicas::ReplicaSample;
 use self::sites::SiteSample;
 use crate::calls::{CallAuthorizer, Repeats};
+use crate::cost::CostRecorder;
 use crate::problems::Problems;
 use crate::providers::ProviderHost;
 use crate::snapshot::SnapshotSources;
@@ -41,6 +43,7 @@ pub(crate) struct MetricSources {
     pub(crate) authorizer: Arc<CallAuthorizer>,
     pub(crate) providers: Arc<ProviderHost>,
     pub(crate) followers: Arc<Followers>,
+    pub(crate) cost: Arc<CostRecorder>,
     pub(crate) telemetry: Telemetry,
 }
 
@@ -95,6 +98,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         damaged: sources.known_damage.stores().len() as u64,
         mesh: sources.state.mesh().map(|mesh| mesh.metrics()),
         traffic: sources.state.mesh().map(|mesh| mesh.traffic()).unwrap_or_default(),
+        cost: sources.cost.totals(),
         repeats: sources.repeats.counts(),
         denied: sources.authorizer.counts(),
         messages: messenger.map(|messenger| messenger.counts()),
@@ -144,6 +148,7 @@ struct Counted {
     /// None while the node is still starting, as are the messages.
     mesh: Option<MetricsSnapshot>,
     traffic: BTreeMap<NodeId, Traffic>,
+    cost: Vec<CostPart>,
     repeats: [(&'static str, &'static str, u64); 2],
     /// By end and rule.
     denied: Vec<(&'static str, &'static str, u64)>,
@@ -195,6 +200,7 @@ impl Counted {
             );
         }
         all.extend(traffic::families(&self.traffic));
+        all.extend(cost::families(&self.cost));
         all.extend(self.repeats.map(|(name, help, count)| counter(name, help).with(vec![], count)));
         all.extend(denied(&self.denied));
         let messages = self.messages.iter().flat_map(MessageCounts::named);
@@ -391,6 +397,7 @@ pub(super) mod tests {
             damaged: 0,
             mesh: Some(MetricsSnapshot::default()),
             traffic: [(NodeId::from_bytes([8; 32]), Traffic::default())].into(),
+            cost: vec![CostPart { app: None, store: None, line_bytes: 9, disk_bytes: Some(4096) }],
             repeats: [("calls_retried", "Again", 0), ("calls_hedged", "Twice", 0)],
             denied: vec![("out", "host", 3), ("out", "function", 0), ("in", "host", 0)],
             messages: Some(MessageCounts::default()),

@@ -141,6 +141,7 @@ impl Node {
         };
         tasks.spawn(issue_certificates(self.site_gateway.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(conditions.run(stop.clone()));
+        tasks.spawn(self.sources.cost.clone().run(stop.clone()));
         let problems = self.problems.clone();
         tasks.spawn(problems.clone().run(stop.clone()));
         tasks.spawn(alerts::run(self.alerts.clone(), problems, mesh.clone(), stop.clone()));

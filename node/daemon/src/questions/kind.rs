@@ -21,6 +21,7 @@ pub(super) enum Kind {
     Conflicts,
     Continue,
     Copy,
+    Cost,
     Databases,
     Delete,
     Followers,
@@ -62,6 +63,7 @@ impl Kind {
             api::CONFLICTS_QUESTION => Self::Conflicts,
             api::CONTINUE_STORE_QUESTION => Self::Continue,
             "copy-store" => Self::Copy,
+            api::COST_QUESTION => Self::Cost,
             api::DATABASES_QUESTION => Self::Databases,
             "delete-store" => Self::Delete,
             api::FOLLOWERS_QUESTION => Self::Followers,
@@ -100,6 +102,7 @@ impl Kind {
         Ok(match self {
             Self::Calls
             | Self::CheckStores
+            | Self::Cost
             | Self::Gateway
             | Self::Machine
             | Self::Migrations

@@ -27,6 +27,30 @@ pub fn resident_memory() -> u64 {
     pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
 
+/// The bytes that this process has sent to disks. A node always writes, so zero means that the kernel or the file system does
+/// not count them.
+pub fn bytes_written_by_process() -> Option<u64> {
+    bytes_written(libc::RUSAGE_SELF).filter(|bytes| *bytes > 0)
+}
+
+/// The part of those that the calling thread has written.
+pub fn bytes_written_by_thread() -> Option<u64> {
+    bytes_written(libc::RUSAGE_THREAD)
+}
+
+/// The same count as in `/proc/self/io`, which only root can open once [core dumps are disabled](disable_core_dumps).
+#[expect(unsafe_code, reason = "rustix has no wrapper for getrusage")]
+fn bytes_written(who: libc::c_int) -> Option<u64> {
+    const BLOCK_BYTES: u64 = 512;
+
+    // SAFETY: the struct consists of integers, and the kernel writes only into it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(who, &raw mut usage) == 0).then_some(usage)
+    };
+    Some(u64::try_from(usage?.ru_oublock).ok()? * BLOCK_BYTES)
+}
+
 /// Whether this process was started with SIGHUP ignored (proc_pid_status(5)).
 pub fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -33,6 +33,16 @@ pub fn resident_memory() -> u64 {
     }
 }
 
+/// The bytes that this process has sent to disks, which are not counted here.
+pub fn bytes_written_by_process() -> Option<u64> {
+    None
+}
+
+/// The part of those that the calling thread has written.
+pub fn bytes_written_by_thread() -> Option<u64> {
+    None
+}
+
 /// Whether this process was started with SIGHUP ignored.
 pub fn ignores_hangup() -> bool {
     // SAFETY: the struct consists of integers. Without a new action, the call only reads the current one.

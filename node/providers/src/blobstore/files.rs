@@ -18,12 +18,14 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::cost::{self, DiskMeter};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::{Reserve, StoreGate};
@@ -76,6 +78,11 @@ impl Files {
         Self { root: root.to_owned(), reserve, gate: StoreGate::unlisted() }
     }
 
+    /// The store that pays for a write. The archive of a history is not in its store's folder.
+    fn payer(&self) -> Option<ComponentId> {
+        cost::store_of_task().or_else(|| cost::store_in(&self.root))
+    }
+
     /// Runs `work` with a container, on a thread that may block.
     async fn with<T: Send + 'static>(
         &self,
@@ -84,8 +91,10 @@ impl Files {
     ) -> Result<T, BackendError> {
         let container = Container::of(&self.root, container);
         let pass = self.gate.pass().map_err(BackendError::other)?;
+        let payer = self.payer();
         let work = move || {
             let _pass = pass;
+            let _meter = DiskMeter::start(vec![payer]);
             work(container)
         };
         joined(tokio::task::spawn_blocking(work)).await
@@ -105,11 +114,13 @@ impl Files {
         let mut file = BufWriter::with_capacity(PART, tokio::fs::File::from_std(file));
         let mut unsynced = 0;
         let mut written = 0;
+        let payer = self.payer();
         while let Some(part) = data.next().await {
             let part = part.map_err(|why| BackendError::Other(why.into()))?;
             check_object_room(&self.reserve, written, part.len() as u64)?;
             file.write_all(&part).await.map_err(failed)?;
             written += part.len() as u64;
+            payer.iter().for_each(|store| cost::charge(store, part.len() as u64));
             draft.hash(&part);
             unsynced += part.len();
             if unsynced >= SYNC_INTERVAL {

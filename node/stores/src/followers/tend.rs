@@ -13,6 +13,7 @@ use wattle_contracts::record::{RecordKey, StoreInstance};
 use wattle_mesh_core::following::Purpose;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
+use wattle_node_providers::cost::for_store;
 
 use super::FollowerHost;
 use super::follower::Follower;
@@ -64,7 +65,8 @@ impl FollowerHost {
             for follower in self.followers.all() {
                 let source = follower.with(|status| status.source);
                 if !follower.has_task.swap(true, Ordering::Relaxed) {
-                    tasks.spawn(Arc::clone(self).follow(Arc::clone(&follower)));
+                    let store = follower.id.instance.store.clone();
+                    tasks.spawn(for_store(store, Arc::clone(self).follow(Arc::clone(&follower))));
                 } else if source.map_or(!changed.is_empty(), |source| changed.contains(&source)) {
                     follower.wake.notify_one();
                 }

@@ -21,6 +21,7 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
 use wattle_mesh_core::following::{Change, Point, is_mark};
 use wattle_node_local::data_dir::{make_private_folder, open_private, replace_file};
+use wattle_node_providers::cost::DiskMeter;
 use wattle_node_storage::state::Reserve;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -98,7 +99,11 @@ impl LockedJournal {
         work: impl FnOnce(&mut Journal) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let mut guard = self.0.take().ok_or(ErrorKind::Interrupted)?;
-        let (outcome, guard) = spawn_blocking(move || (work(&mut guard), guard)).await?;
+        let work = move || {
+            let _meter = guard.folder.as_deref().map(DiskMeter::of_folder);
+            (work(&mut guard), guard)
+        };
+        let (outcome, guard) = spawn_blocking(work).await?;
         self.0 = Some(guard);
         outcome
     }

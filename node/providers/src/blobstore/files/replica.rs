@@ -24,6 +24,7 @@ mod transfer;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::cost::DiskMeter;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -74,9 +75,12 @@ impl Replica {
         work: impl FnOnce(&mut State) -> Result<T, BackendError> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, BackendError>> {
         let state = Arc::clone(&self.state);
-        Box::pin(async move {
-            joined(tokio::task::spawn_blocking(move || work(&mut state.lock()))).await
-        })
+        let root = self.root.clone();
+        let work = move || {
+            let _meter = DiskMeter::of_folder(&root);
+            work(&mut state.lock())
+        };
+        Box::pin(async move { joined(tokio::task::spawn_blocking(work)).await })
     }
 
     /// The same for work on the folder, which does not hold back effects.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use crate::cost::DiskMeter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use wattle_node_storage::state::{Reserve, Room};
@@ -30,6 +31,8 @@ static APPS: Mutex<BTreeMap<PathBuf, Weak<AppUsage>>> = Mutex::new(BTreeMap::new
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Quota>>> = const { RefCell::new(None) };
+    /// Charges the writes of this thread to the store of [`CURRENT`].
+    static METER: RefCell<Option<DiskMeter>> = const { RefCell::new(None) };
 }
 
 /// The resources that all databases of one app use, in bytes.
@@ -119,6 +122,15 @@ impl Quota {
         CURRENT.try_with(|current| current.borrow().as_ref().map(read)).ok().flatten()
     }
 
+    /// Charges what this thread writes to its database's store, until it leaves that database. It takes two system calls, so
+    /// it begins only with the first access to a file.
+    fn start_meter() {
+        Self::current(|quota| {
+            let start = || DiskMeter::of_folder(quota.folder.parent().unwrap_or(&quota.folder));
+            _ = METER.try_with(|meter| _ = meter.borrow_mut().get_or_insert_with(start));
+        });
+    }
+
     /// Records the `room` with which a write to this thread's database begins.
     pub(super) fn note_room(room: Room) {
         Self::current(|quota| {
@@ -155,6 +167,7 @@ impl Quota {
 
 impl Drop for Entered {
     fn drop(&mut self) {
+        drop(METER.take());
         CURRENT.set(self.0.take());
     }
 }

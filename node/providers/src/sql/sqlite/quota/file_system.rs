@@ -82,6 +82,7 @@ unsafe extern "C" fn open(
         let methods = sqlite3_io_methods {
             // Version 1 has no memory maps, through which a sort would write without `write`.
             iVersion: 1,
+            xRead: Some(read),
             xWrite: Some(write),
             xTruncate: Some(truncate),
             xClose: Some(close),
@@ -101,12 +102,28 @@ fn temporary_name(quota: &Quota) -> Vec<u8> {
     name
 }
 
+unsafe extern "C" fn read(
+    file: *mut sqlite3_file,
+    data: *mut c_void,
+    length: c_int,
+    offset: i64,
+) -> c_int {
+    // A checkpoint reads the log before it writes the database, whose file this VFS leaves alone.
+    Quota::start_meter();
+    // SAFETY: as in `write`.
+    unsafe {
+        let Charged { base, .. } = &*(*file).pMethods.cast::<Charged>();
+        base.xRead.map_or(ffi::SQLITE_IOERR_READ, |read| read(file, data, length, offset))
+    }
+}
+
 unsafe extern "C" fn write(
     file: *mut sqlite3_file,
     data: *const c_void,
     length: c_int,
     offset: i64,
 ) -> c_int {
+    Quota::start_meter();
     // SAFETY: SQLite found this function through `pMethods`, which so points to a `Charged`.
     unsafe {
         let Charged { base, charge, .. } = &*(*file).pMethods.cast::<Charged>();

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::cost::DiskMeter;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
@@ -169,6 +170,7 @@ impl DatabaseFile {
 
     /// Writes a committed effect. Nothing is written unless it [fits](super::fit).
     pub(super) fn apply(&self, effect: &Effect, is_replay: bool) -> io::Result<()> {
+        let _meter = self.meter();
         let mut old = self.check_fit(&effect.changes, is_replay)?;
 
         self.mark_unflushed()?;
@@ -188,6 +190,7 @@ impl DatabaseFile {
         is_replay: bool,
         on_progress: &dyn Fn(),
     ) -> io::Result<()> {
+        let _meter = self.meter();
         self.mark_unflushed()?;
         let mut staged = self.staged.lock();
         let is_staged = staged.transaction() == Some(step.transaction);
@@ -291,6 +294,7 @@ impl DatabaseFile {
 
     /// Makes the applied effects durable.
     pub(super) fn flush(&self) -> io::Result<()> {
+        let _meter = self.meter();
         self.staged.lock().flush()?;
         if !self.state.read().is_unflushed {
             return Ok(());
@@ -303,6 +307,11 @@ impl DatabaseFile {
             state.is_unflushed = false;
         }
         Ok(())
+    }
+
+    /// Charges the writes of this thread to the store.
+    fn meter(&self) -> DiskMeter {
+        DiskMeter::of_folder(self.folder.parent().unwrap_or(&self.folder))
     }
 
     fn sync_pages(&self) -> io::Result<()> {
