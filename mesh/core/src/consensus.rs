@@ -140,7 +140,7 @@ impl Replica {
             heard: BTreeMap::new(),
             disk: Disk { commit: meta.commit.max(meta.applied), ..Disk::default() },
             data: work::Data::new(&meta, raft.raft.raft_log.last_index()),
-            copy: copy::Copier::default(),
+            copy: copy::Copier::new(&meta),
             tenure: tenure::Tenure::default(),
             rewrite: None,
             timing: timing::Timing::new(now, &mut random),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use wattle_contracts::consensus::{Base, Body, Position, RaftKind};
+use wattle_contracts::consensus::{Base, Body, Entry, Position, RaftKind};
 use wattle_contracts::id::NodeId;
 
 use super::{Meta, Replica, Standing, Timeline, convert};
@@ -31,6 +31,9 @@ const OFFER_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of pieces that wait to be written.
 const MAX_WAITING: usize = 2;
 
+/// The maximum number of terms whose pieces are checked against the log.
+const MAX_SOURCES: usize = 16;
+
 /// Both ends of copies.
 #[derive(Default)]
 pub(super) struct Copier {
@@ -44,6 +47,8 @@ pub(super) struct Copier {
     pub(super) written: Option<Option<Vec<u8>>>,
     /// Whether it has sent the last piece of a copy since it last shared its timeline.
     pub(super) owes_timeline: bool,
+    /// The `newest` of the pieces in this replica's data, by the term in which they arrived.
+    sources: BTreeMap<u64, u64>,
     fetch: Option<Fetch>,
     next_offer: Time,
 }
@@ -65,6 +70,14 @@ struct Fetch {
     timeouts: u32,
     /// The time of the open request, and the leader that it went to.
     sent: Option<(Time, u64)>,
+}
+
+impl Copier {
+    /// The state after a start. The terms of earlier pieces are not saved, but none is later than the saved one.
+    pub(super) fn new(meta: &Meta) -> Self {
+        let source = meta.standing.relies_on_data().then_some((meta.term, meta.whole_from));
+        Self { sources: source.into_iter().collect(), ..Self::default() }
+    }
 }
 
 impl Replica {
@@ -199,6 +212,28 @@ impl Replica {
         fetch.timeouts = 0;
         self.meta.whole_from = self.meta.whole_from.max(newest);
         self.copy.pieces.push_back((effect, next));
+
+        let known = self.copy.sources.entry(self.raft.raft.term).or_default();
+        *known = newest.max(*known);
+        if self.copy.sources.len() > MAX_SOURCES {
+            self.copy.sources.pop_first();
+        }
+    }
+
+    /// Whether this is a learner whose copy may have effects that the log will never have: a later term has put one of
+    /// `entries` in their place. No replay removes them.
+    ///
+    /// That happens when the copy's source returns from a disk image. It also happens if the source has only named entries
+    /// that were never committed, so a voter, which the quorum may need, leaves it to the comparison of checksums.
+    pub(super) fn is_copy_superseded_by(&self, entries: &[Entry]) -> bool {
+        let supersedes = |entry: &Entry| {
+            let Position { term, index } = entry.position;
+            self.copy.sources.range(..term).any(|(_, newest)| index <= *newest)
+        };
+        self.meta.standing == Standing::Member
+            && self.data.applied() < self.meta.whole_from
+            && self.membership.get(self.meta.id).is_some_and(|me| !me.is_voter)
+            && entries.iter().any(supersedes)
     }
 
     /// The index whose effect the next piece must include. It is never older than the one before it, even from another
@@ -252,10 +287,12 @@ impl Replica {
                 self.process_ready(now);
                 let (standing, commit, applied) = (Standing::Member, index, index);
                 let meta = Meta { standing, commit, applied, base, ..self.meta.clone() };
+                let sources = std::mem::take(&mut self.copy.sources);
                 self.restart(
                     Meta { last_effect: index, timeline: Timeline::default(), ..meta },
                     Vec::new(),
                 );
+                self.copy.sources = sources;
                 self.save();
                 leader.into_iter().for_each(|leader| self.acknowledge(leader, index));
             }

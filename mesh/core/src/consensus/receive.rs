@@ -141,6 +141,9 @@ impl Replica {
         if !is_valid {
             return;
         }
+        if is_current && self.is_copy_superseded_by(&message.entries) {
+            return self.give_up(false);
+        }
         if is_current && matches!(kind, RaftKind::Append | RaftKind::Heartbeat) {
             self.floor = message.floor;
         }

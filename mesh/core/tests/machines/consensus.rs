@@ -308,3 +308,28 @@ fn an_idle_replica_has_saved_its_last_commit_and_flushes_early_on_request() {
     assert!(group.nodes[0].replica.has_flushed(index));
     assert!(group.nodes[..2].iter().all(|node| node.saved.meta.applied == index));
 }
+
+#[test]
+fn a_learner_copies_again_if_its_source_has_forgotten_writes_in_the_copy() {
+    let of_two = |nodes: &[NodeId]| placement(&nodes[..2]);
+    let mut group = Group::founded_with(of_two);
+    group.run_until(|group| matches!(group.nodes[1].saved.meta.standing, Standing::Copying { .. }));
+    let image = group.nodes[0].saved.clone();
+
+    group.paused = Some(1);
+    group.nodes[0].replica.propose(group.now, 1, Bytes::from_static(&[1, 2]));
+    group.run_until(|group| group.nodes[0].value == 2);
+    group.paused = None;
+    group.run_until(|group| group.nodes[1].saved.meta.standing == Standing::Member);
+    assert_eq!(group.values(), [2, 2, 0]);
+
+    let ids = group.nodes.each_ref().map(|node| node.id);
+    let source = &mut group.nodes[0];
+    source.replica = Replica::new(group.now, source.id, image.clone(), 9).unwrap();
+    source.replica.set_placement(group.now, Some(of_two(&ids)));
+    source.saved = image;
+    source.value = 1;
+    group.run_for_a_minute();
+    assert_eq!(group.values(), [1, 1, 0]);
+    assert_eq!(group.nodes[0].replica.membership().voters().count(), 2);
+}
