@@ -44,6 +44,7 @@ use std::time::Duration;
 use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns};
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::RELEASE_0_4;
 
 use super::desired_state::DesiredState;
 use super::live_nodes::LiveNodes;
@@ -119,6 +120,17 @@ pub struct Timers {
     wakes: Time,
     /// The wall clock at the last step.
     wall: Option<UnixMillis>,
+}
+
+/// The version of a live node.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeVersion {
+    /// The node.
+    pub node: NodeId,
+    /// The newest wire version that it reads.
+    pub reads: u16,
+    /// Whether it is in this node's cell.
+    pub is_in_cell: bool,
 }
 
 impl Timers {
@@ -267,9 +279,12 @@ impl Timers {
         self.members.update(now, members, alive);
     }
 
-    /// Sets the nodes that run Wattle 0.3 or earlier.
-    pub fn handle_older_nodes(&mut self, older: BTreeSet<NodeId>) {
-        self.older = older;
+    /// Sets the versions of the nodes that are alive, this one included. Wattle 0.3 takes no turns, and reads no notes: while
+    /// this cell has such a node, each run is recorded.
+    pub fn handle_versions(&mut self, alive: impl IntoIterator<Item = NodeVersion>) {
+        let older: Vec<_> = alive.into_iter().filter(|one| one.reads < RELEASE_0_4).collect();
+        self.notes.are_read = older.iter().all(|one| !one.is_in_cell);
+        self.older = older.iter().map(|one| one.node).collect();
     }
 
     /// Handles the end of a call of the component.

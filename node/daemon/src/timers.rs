@@ -13,10 +13,9 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{Handler, LimitSpec, Record, RecordKey, TimerRuns, Version};
-use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::error_texts::see_log;
 use wattle_mesh_core::time::Time;
-use wattle_mesh_core::timers::{Firing, Output, Timers};
+use wattle_mesh_core::timers::{Firing, NodeVersion, Output, Timers};
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
@@ -143,9 +142,16 @@ impl Driver {
         if self.host.state.with_labels(|labels| *labels != self.labels) {
             self.read_records().await;
         }
-        let (view, mut out) = (self.mesh.view(), Vec::new());
-        let older = view.alive().filter(|node| node.reads < RELEASE_0_4);
-        self.timers.handle_older_nodes(older.map(|node| node.id).collect());
+
+        let view = self.mesh.view();
+        let own_cell = view.node(self.host.state.id()).map(|own| &own.cell);
+        self.timers.handle_versions(view.alive().map(|node| NodeVersion {
+            node: node.id,
+            reads: node.reads,
+            is_in_cell: own_cell.is_none_or(|cell| *cell == node.cell),
+        }));
+
+        let mut out = Vec::new();
         self.read_notes(&view, &mut out).await;
         self.timers.advance(
             (self.host.state.now(), self.clock.now()),

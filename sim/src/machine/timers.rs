@@ -6,9 +6,10 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Handler, RecordKey, TimerRuns};
 use wattle_mesh_core::live_nodes::LiveNodes;
+use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::statement::Topic;
 use wattle_mesh_core::time::Time;
-use wattle_mesh_core::timers::{Firing, Output, TimerNotes, Timers};
+use wattle_mesh_core::timers::{Firing, NodeVersion, Output, TimerNotes, Timers};
 
 use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
@@ -73,7 +74,6 @@ impl Machine {
     /// Reads the notes on the disk, and publishes this node's own.
     pub(super) fn load_timer_notes(&mut self, cx: &mut Cx<'_>) {
         let TimerRunner { timers, pending, .. } = &mut self.timers;
-        timers.set_notes_are_read(self.settings.gossip && self.mixed.is_none());
         let stored = cx.disk.timer_notes();
         stored
             .iter()
@@ -116,6 +116,7 @@ impl Machine {
         if self.timers.timers.is_empty() || self.is_stopping() {
             return;
         }
+        self.read_timer_versions();
         let (members, nodes) = if self.is_broken(Mutant::RunAlone) {
             (BTreeSet::new(), LiveNodes::new(self.me, []))
         } else {
@@ -134,6 +135,21 @@ impl Machine {
         for output in out {
             self.perform_timer_output(output, cx);
         }
+    }
+
+    fn read_timer_versions(&mut self) {
+        // Without gossip, neither versions nor notes travel.
+        if !self.settings.gossip {
+            return;
+        }
+        let is_alive = |node: &NodeId| self.node.status(*node) == Some(NodeStatus::Alive);
+        let alive = self.node.everybody().filter(is_alive).map(|node| NodeVersion {
+            node,
+            reads: self.reads_of(node),
+            is_in_cell: self.node.is_near(node) && self.node.remote_member(node).is_none(),
+        });
+        let alive: Vec<_> = alive.collect();
+        self.timers.timers.handle_versions(alive);
     }
 
     fn perform_timer_output(&mut self, output: Output, cx: &mut Cx<'_>) {

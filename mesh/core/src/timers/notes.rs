@@ -55,7 +55,7 @@ impl TimerNotes {
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     /// Whether they reach all nodes of the cell.
-    are_read: bool,
+    pub(super) are_read: bool,
     /// The timers that only this cell runs.
     pub(super) confined: BTreeSet<TimerId>,
     /// The last notes of each node.
@@ -87,11 +87,6 @@ impl Notes {
 }
 
 impl Timers {
-    /// Sets whether all live nodes of this cell read notes, which needs Wattle 0.4. Otherwise each run is recorded.
-    pub fn set_notes_are_read(&mut self, are_read: bool) {
-        self.notes.are_read = are_read;
-    }
-
     /// Handles a node's notes. If they are this node's own, they are now on its disk. After a start, pass the stored ones
     /// before any record.
     pub fn handle_notes(&mut self, by: NodeId, notes: Vec<TimerRuns>, out: &mut Vec<Output>) {

@@ -37,6 +37,12 @@ impl Timers {
 
     fn handle_own_run(&mut self, id: TimerId, run: &TimerRun, out: &mut Vec<Output>) {
         let runs = self.runs.entry(id.clone()).or_default();
+        // A node that was restored from a backup gets its later runs back from the others.
+        let is_idle = self.timers.get(&id).is_none_or(|timer| timer.phase == Phase::Idle);
+        if is_idle && runs.get(&self.me).is_some_and(|own| own.planned < run.planned) {
+            runs.remove(&self.me);
+        }
+
         let own = runs.entry(self.me).or_insert_with(|| {
             // After a restart, a node only knows its recorded runs. One without an end was
             // interrupted.

@@ -10,6 +10,7 @@ use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{LocalName, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns, TimerSpec};
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::*;
 
@@ -21,6 +22,11 @@ const BEGINNING: u64 = 60_000 * EVERY;
 
 fn id(number: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(number).unwrap(); 32])
+}
+
+/// The version of node 1, if it runs Wattle 0.3.
+fn older_node(is_in_cell: bool) -> NodeVersion {
+    NodeVersion { node: id(1), reads: RELEASE_0_3, is_in_cell }
 }
 
 fn app() -> App {
@@ -112,9 +118,10 @@ impl World {
         assert!(out.is_empty(), "{out:?}");
         let machine = &mut self.machines[number];
         if self.has_notes {
+            // An older node in another cell must not matter.
+            timers.handle_versions([NodeVersion { node: id(99), ..older_node(false) }]);
             let id = |timer: TimerSpec| TimerId { app: app().name, name: timer.name };
             timers.handle_confined(app().timers.into_iter().map(id).collect());
-            timers.set_notes_are_read(true);
         }
         for (by, (_, notes)) in &machine.notes {
             timers.handle_notes(id(*by), notes.reports(), &mut out);
@@ -375,7 +382,7 @@ fn a_failing_timer_stays_if_an_older_node_would_not_take_it() {
     let mut world = World::new(2, 1);
     world.fails = true;
     for machine in &mut world.machines {
-        machine.timers.as_mut().unwrap().handle_older_nodes([id(1)].into());
+        machine.timers.as_mut().unwrap().handle_versions([older_node(true)]);
     }
 
     world.run(EVERY * 10);
@@ -533,7 +540,7 @@ fn after_a_power_cut_of_a_site_the_node_that_returns_knows_the_runs_of_the_other
 fn the_notes_are_recorded_before_a_stop_and_when_an_older_node_appears() {
     let changes: [fn(&mut Timers, &mut Vec<Output>); 2] = [
         |timers, out| timers.record_notes(Time::ZERO, out),
-        |timers, _| timers.set_notes_are_read(false),
+        |timers, _| timers.handle_versions([older_node(true)]),
     ];
     for change in changes {
         let mut world = World::with_notes(1, 1, true);
@@ -543,5 +550,21 @@ fn the_notes_are_recorded_before_a_stop_and_when_an_older_node_appears() {
         world.perform(0, out);
         world.run(TICK);
         assert_eq!(world.recorded().1.planned.0, BEGINNING + 20 * EVERY);
+    }
+}
+
+#[test]
+fn a_node_that_is_restored_from_a_backup_does_not_repeat_its_last_run() {
+    for restored in 0..2 {
+        let mut world = World::new(2, 1);
+        world.run(2 * EVERY + 10_000);
+        let backup = world.machines[restored].disk.clone();
+        world.run(2 * EVERY);
+
+        world.crash(restored);
+        world.machines[restored].disk = backup;
+        world.start(restored);
+        world.run(2 * EVERY);
+        assert_eq!(world.counts("each-side", 4 * EVERY, 7 * EVERY), [1; 3], "node {restored}");
     }
 }

@@ -4,7 +4,6 @@ use anyhow::Result;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Record, RecordKey};
-use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::timers::{CellNotes, Output, TimerNotes};
 use wattle_mesh_net::View;
 use wattle_node_storage::state::Database;
@@ -56,9 +55,6 @@ impl Driver {
     /// Takes the new notes of the other nodes in the cell.
     pub(super) async fn read_notes(&mut self, view: &View, out: &mut Vec<Output>) {
         let Some(own) = view.node(self.host.state.id()) else { return };
-        let mut neighbours = view.alive().filter(|node| node.cell == own.cell);
-        self.timers.set_notes_are_read(neighbours.all(|node| node.reads >= RELEASE_0_4));
-
         let mut has_changed = false;
         for node in view.others().filter(|node| node.cell == own.cell) {
             let Some(notes) = &node.timers else { continue };
