@@ -57,7 +57,8 @@ fn a_peer_that_pushes_an_outdated_statement_gets_the_later_one_back() {
 
 #[test]
 fn each_exchange_repeats_the_notes_on_timers() {
-    let ((mut node, key, peer), mut rng) = (pair(), SmallRng::seed_from_u64(1));
+    let (mut node, key, peer) = pair();
+    let mut rng = SmallRng::seed_from_u64(1);
     node.handle_pushed(Time::ZERO, peer, vec![about(&key, 1, "0.3.0")], &mut rng);
     let author = SigningKey::from_seed([3; 32]).unwrap();
     let notes = crate::timers::TimerNotes::default();

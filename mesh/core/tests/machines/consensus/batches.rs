@@ -45,7 +45,8 @@ impl Group {
 
     /// Makes a write, and returns the time until its commit.
     fn sell(&mut self) -> Duration {
-        let (begun, ticket) = (self.now, self.now.elapsed().as_millis() as u64);
+        let begun = self.now;
+        let ticket = begun.elapsed().as_millis() as u64;
         self.nodes[0].replica.propose(self.now, ticket, Bytes::from_static(&[1, 1]));
         self.run_until(|group| group.done.contains(&ticket));
         self.now.since(begun)
