@@ -11,7 +11,7 @@ use wattle_node_api::{CostPart, NodeCost};
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::system::bytes_written_by_process;
-use wattle_node_providers::cost::take_charges;
+use wattle_node_storage::cost::take_charges;
 use wattle_node_stores::replicas::ReplicaHost;
 
 /// The interval at which the counts go into the ledger.

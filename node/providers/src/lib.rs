@@ -5,7 +5,6 @@
 
 pub mod backends;
 pub mod blobstore;
-pub mod cost;
 pub mod each_side;
 pub mod error;
 pub mod http;

@@ -3,6 +3,7 @@
 //! Nothing here knows the running node. An operation that reports success is on disk.
 
 pub mod audit;
+pub mod cost;
 pub mod polling;
 pub mod rotation;
 pub mod state;

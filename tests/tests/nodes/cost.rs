@@ -15,7 +15,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use crate::machine::Machine;
 use crate::retail::{Office, leads, succeeds};
 
-/// A component that runs every second in each shop, and uses only a store of that shop.
+/// A component that runs every second in each shop, and uses only a store of that shop. The office gets a key-value store.
 const POLLER: &str = r#"
 [component.poller]
 wasm = "build/office.wasm"
@@ -34,6 +34,10 @@ from = "poller"
 contract = "wattle:sql"
 name = "catalogue"
 to = "catalogue"
+
+[provider.marks]
+contract = "wasi:keyvalue"
+on = { cell = "hq" }
 
 [[timer]]
 component = "poller"
@@ -115,9 +119,8 @@ fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) {
     // The link also carries Ethernet's headers and ARP.
     assert!((80..=105).contains(&(100 * line / link)), "{figures}");
     assert!((90..=105).contains(&(100 * disk / (one + other))), "{figures}");
-    // The store pays for its data files and its journal, and not for its log.
-    assert!(store_disk > disk / 4, "{figures}");
-    assert!(calls_line > 0 && store_line + calls_line < line, "{figures}");
+    assert!(store_disk > disk * 3 / 4, "{figures}");
+    assert!(store_line > line / 4 && store_line > calls_line && calls_line > 0, "{figures}");
 }
 
 #[tokio::test]
@@ -157,11 +160,9 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     // The office pays for the tiebreaker and the history under the store's name.
     let office = &chain.office.machine;
     let metrics: Value = office.wattle(&["node", "metrics", "--json"]).await.json();
-    for name in [
-        r#"line_bytes{app="chain",store=""}"#,
-        r#"disk_written_bytes{app="chain",store="chain/shop"}"#,
-    ] {
-        assert!(metrics["counters"][name].as_u64() > Some(0), "{name} in {metrics}");
+    for name in ["line_bytes", "disk_written_bytes"] {
+        let name = format!("{name}{{app=\"chain\",store=\"chain/shop\"}}");
+        assert!(metrics["counters"][&name].as_u64() > Some(4096), "{name} in {metrics}");
     }
 
     // The connections that have ended still count, and a till that is off is named.
@@ -213,9 +214,13 @@ async fn a_timer_that_runs_every_second_in_a_shop_costs_its_line_under_5_mb_a_da
     let office = &chain.office.machine;
     assert!(last_run(office).await.is_some());
 
-    eventually("a store without replicas pays for its writes", PATIENCE, async || {
-        let cost = shown_cost(office, "south").await;
-        holds(bytes_of(&cost, |part| part["store"] == "chain/notes")[1] >= 4096, cost)
-    })
-    .await;
+    // Stores without replicas pay for their writes too.
+    office.wattle(&["kv", "put", "chain/marks", "last", "1"]).await.ok();
+    for (site, store) in [("south", "chain/notes"), ("hq", "chain/marks")] {
+        eventually("the store is charged", PATIENCE, async || {
+            let cost = shown_cost(office, site).await;
+            holds(bytes_of(&cost, |part| part["store"] == store)[1] >= 4096, cost)
+        })
+        .await;
+    }
 }

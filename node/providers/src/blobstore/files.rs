@@ -18,7 +18,6 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::cost::{self, DiskMeter};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
@@ -28,6 +27,7 @@ use tokio::task::JoinHandle;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_node_local::data_dir::make_private_folder;
+use wattle_node_storage::cost::{self, DiskMeter};
 use wattle_node_storage::state::{Reserve, StoreGate};
 use wattle_runtime::BlobData;
 

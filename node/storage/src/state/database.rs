@@ -23,6 +23,7 @@ use std::thread::JoinHandle;
 use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
 use tokio::sync::oneshot;
+use wattle_contracts::id::ComponentId;
 use wattle_node_local::data_dir::DataDirLock;
 
 pub use self::abortable::UncertainCommit;
@@ -36,6 +37,7 @@ pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
 use self::writer::{Job, job, write_batches};
 use super::reserve::Reserve;
+use crate::cost::store_of_task;
 
 /// Capacity of the write queue.
 const QUEUE: usize = 4096;
@@ -58,7 +60,7 @@ struct Inner {
     lone: Arc<LoneWrites>,
     tail: SharedTail,
     // Dropped before the thread is joined, which ends it.
-    jobs: Option<SyncSender<Queued<Job>>>,
+    jobs: Option<SyncSender<Queued<(Job, Option<ComponentId>)>>>,
     writer: Option<JoinHandle<()>>,
 }
 
@@ -254,7 +256,7 @@ impl Database {
     fn send(&self, urgency: Urgency, job: Job) -> Result<()> {
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
         // A full queue means that the disk can't keep up. Fail at once instead of blocking the caller.
-        jobs.try_send((urgency, job)).map_err(|_| {
+        jobs.try_send((urgency, (job, store_of_task()))).map_err(|_| {
             anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk")
         })
     }

@@ -33,6 +33,7 @@ use self::guard::{Guard, Held};
 use self::list::Marks;
 use self::rows::{RowReader, RowWriter, WriteChecks, now_millis, open_if_exists};
 use super::{Database, ProviderFiles};
+use crate::cost::for_store;
 
 pub use self::departure::Departure;
 pub use self::error::StoreReadError;
@@ -123,7 +124,8 @@ impl KeyValueTables {
             let error = match self.admit(&store).await {
                 Ok(()) => {
                     let again = self.guard.is_leaving(&store).then(|| request.clone());
-                    match (self.run(store.clone(), request).await, again) {
+                    let run = for_store(provider.clone(), self.run(store.clone(), request));
+                    match (run.await, again) {
                         (Err(error), Some(again)) if guard::is_refusal(&error) => {
                             request = again;
                             error

@@ -18,6 +18,7 @@ use wattle_mesh_core::consensus::{Meta, Saved, Standing};
 pub use self::write::{LogNotes, LogWrite};
 use super::database::{Routine, Subject};
 use super::{DamagedPage, Database, Stamp};
+use crate::cost::for_store;
 
 /// For each replica its entries, and then its [`Head`], so that an append changes one page. The table has the type that
 /// backups of every release assume.
@@ -186,10 +187,11 @@ impl ReplicaLogs {
     /// Makes `write` durable. With `room`, it is refused unless the disk has that many bytes to spare.
     pub async fn write(&self, write: LogWrite, room: Option<u64>) -> Result<()> {
         write.check()?;
+        let store = write.store().clone();
         let change = move |transaction: &WriteTransaction| write.apply(transaction);
         match room {
-            Some(bytes) => self.database.write_with_room(bytes, change).await,
-            None => self.database.write(change).await,
+            Some(bytes) => for_store(store, self.database.write_with_room(bytes, change)).await,
+            None => for_store(store, self.database.write(change)).await,
         }
     }
 
@@ -199,7 +201,8 @@ impl ReplicaLogs {
             return self.write(write, room).await;
         }
         write.check()?;
-        self.database.write_to_tail(Routine::Log(Box::new(write)), room).await
+        let store = write.store().clone();
+        for_store(store, self.database.write_to_tail(Routine::Log(Box::new(write)), room)).await
     }
 
     /// The bytes that may still be stored; `None` if the free space is unknown.

@@ -50,6 +50,7 @@ pub enum StampMismatch {
 impl Stamp {
     /// Writes the stamp that follows `last` into the store's `folder`, durably. Blocks.
     pub fn write(folder: &Path, last: Option<&Self>, files: Vec<String>) -> io::Result<Self> {
+        let _meter = crate::cost::DiskMeter::of_folder(folder);
         let own = folder.join(FOLDER);
         // Only the first stamp creates the folder. A later one would vouch for a store that was deleted meanwhile.
         let stamp = match last {

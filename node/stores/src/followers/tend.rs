@@ -13,7 +13,7 @@ use wattle_contracts::record::{RecordKey, StoreInstance};
 use wattle_mesh_core::following::Purpose;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
-use wattle_node_providers::cost::for_store;
+use wattle_node_storage::cost::for_store;
 
 use super::FollowerHost;
 use super::follower::Follower;

@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::wire;
 use wattle_mesh_core::following::{Change, Point, is_mark};
 use wattle_node_local::data_dir::{make_private_folder, open_private, replace_file};
-use wattle_node_providers::cost::DiskMeter;
+use wattle_node_storage::cost::DiskMeter;
 use wattle_node_storage::state::Reserve;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -227,9 +227,14 @@ async fn deliver(
                     batch.push(next);
                 }
                 let time = TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_LINE);
-                let compresses = COMPRESSED_BYTES.contains(&bytes) && takes_compressed(&state, node);
+                let is_far = is_far_and_current(&state, node);
+                // The route names a store, so that every node on the way can charge the line to it.
+                let payer = batch.iter().filter(|_| is_far).max_by_key(|one| one.size());
+                let payer = payer.map(|largest| largest.store.clone());
+                let compresses = is_far && COMPRESSED_BYTES.contains(&bytes);
                 let request = compresses.then(|| compress(&batch)).flatten();
-                calls.push(call(&state, node, request.unwrap_or(Request::Messages(batch)), time));
+                let request = request.unwrap_or(Request::Messages(batch));
+                calls.push(call_about(&state, node, payer, request, time));
                 was_used = true;
             }
             () = &mut idle => {
@@ -242,8 +247,8 @@ async fn deliver(
     }
 }
 
-/// Whether `node` is at another site, and reads compressed batches.
-fn takes_compressed(state: &NodeState, node: NodeId) -> bool {
+/// Whether `node` is at another site, and reads compressed batches, and those whose route names a store.
+fn is_far_and_current(state: &NodeState, node: NodeId) -> bool {
     let Some(mesh) = state.mesh() else { return false };
     let view = mesh.view();
     let cell_of = |node| view.node(node).map(|node| &node.cell);
@@ -269,8 +274,20 @@ pub(super) async fn call(
     request: Request,
     time: Duration,
 ) -> Result<Bytes, CallError> {
+    call_about(state, node, None, request, time).await
+}
+
+async fn call_about(
+    state: &NodeState,
+    node: NodeId,
+    store: Option<ComponentId>,
+    request: Request,
+    time: Duration,
+) -> Result<Bytes, CallError> {
     let node = state.mesh_started()?.present(node);
-    let response = state.client()?.call(node, &request, time);
+    let client = state.client()?;
+    let client = store.as_ref().map_or(client, |store| client.about(store));
+    let response = client.call(node, &request, time);
     // A batch is large, and is not kept while it travels.
     drop(request);
     response.await

@@ -24,11 +24,11 @@ mod transfer;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::cost::DiskMeter;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use wattle_node_storage::cost::DiskMeter;
 use wattle_node_storage::state::IsCancelled;
 
 use self::data::Data;

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use crate::cost::DiskMeter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use wattle_node_storage::cost::DiskMeter;
 use wattle_node_storage::state::{Reserve, Room};
 
 /// Maximum heap of all SQLite connections of one app, in bytes.

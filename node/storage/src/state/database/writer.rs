@@ -8,6 +8,7 @@ use anyhow::anyhow;
 use parking_lot::MutexGuard;
 use redb::WriteTransaction;
 use tokio::sync::oneshot;
+use wattle_contracts::id::ComponentId;
 use wattle_node_local::data_dir::DataDirLock;
 
 use super::batch::{self, Queued};
@@ -15,6 +16,7 @@ use super::file::DatabaseFile;
 use super::lone::LoneWrites;
 use super::tail::{Routine, Tail};
 use super::verified::{DamagedPage, catch_damage};
+use crate::cost::DiskMeter;
 use crate::state::reserve::Reserve;
 
 /// Idle time after which the allocator state is saved for a quick repair.
@@ -52,15 +54,17 @@ where
     })
 }
 
-/// Runs until the queue is closed.
+/// Runs until the queue is closed. Each job comes with the store that pays for it, if there is one.
 pub(super) fn write_batches(
     file: &DatabaseFile,
     tail: &mut Tail,
     reserve: &Arc<Reserve>,
     lone: &LoneWrites,
-    queue: &Receiver<Queued<Job>>,
+    queue: &Receiver<Queued<(Job, Option<ComponentId>)>>,
 ) {
     let mut is_settled = true;
+    // The stores of the last transaction, which also pay for the allocator state.
+    let mut last_stores = Vec::new();
     loop {
         let first = if let Some(first) = lone.poll_for_write(queue) {
             Ok(first)
@@ -72,6 +76,7 @@ pub(super) fn write_batches(
         let first = match first {
             Ok(first) => first,
             Err(RecvTimeoutError::Timeout) => {
+                let _meter = DiskMeter::start(std::mem::take(&mut last_stores));
                 if let Err(error) = file.save_allocator_state() {
                     tracing::debug!(%error, "a start after a crash would check the whole database");
                 }
@@ -80,13 +85,16 @@ pub(super) fn write_batches(
             }
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let batch = batch::gather(first, queue, batch::MAX_DELAY);
+        let (batch, stores): (_, Vec<_>) =
+            batch::gather(first, queue, batch::MAX_DELAY).into_iter().unzip();
+        let _meter = DiskMeter::start(stores.clone());
         let batch = changes_of(batch, file, tail, reserve);
         if batch.is_empty() {
             continue;
         }
 
         is_settled = false;
+        last_stores = stores;
         if reserve.needs_compaction(|| file.size().unwrap_or(0)) {
             compact_if_needed(file, reserve);
         }

@@ -14,6 +14,7 @@ use wattle_mesh_core::merge::{Changes, Head, Replica, Stage, Table, name_of, spl
 use super::expiry::{self, EXPIRIES};
 use super::rows::{RowReader, now_millis, open_if_exists};
 use super::{KeyValueTables, VALUES, spacer};
+use crate::cost::for_store;
 use crate::state::{Database, catch_damage};
 
 /// Each name begins with the store and a zero byte, as those of [`EXPIRIES`] do.
@@ -103,13 +104,14 @@ impl MergeSnapshot {
 #[derive(Clone)]
 pub struct MergeTables {
     tables: KeyValueTables,
+    id: ComponentId,
     store: String,
 }
 
 impl MergeTables {
     /// The replica of `store` in `tables`.
     pub fn new(tables: KeyValueTables, store: &ComponentId) -> Self {
-        Self { tables, store: store.to_string() }
+        Self { tables, id: store.clone(), store: store.to_string() }
     }
 
     /// Sets whether writes that bypass the replica are refused. They would never reach another one.
@@ -161,10 +163,13 @@ impl MergeTables {
             let freed = save(transaction, &store, &mut changes)?;
             Ok((outcome, changes, freed))
         };
+        let id = self.id.clone();
         let (outcome, changes, freed) = match bytes {
-            0 => database.write(write).await?,
+            0 => for_store(id, database.write(write)).await?,
             // A value is kept twice.
-            bytes => database.write_with_room(bytes.saturating_mul(2), write).await?,
+            bytes => {
+                for_store(id, database.write_with_room(bytes.saturating_mul(2), write)).await?
+            }
         };
         if freed > 0 {
             database.deleted(freed);

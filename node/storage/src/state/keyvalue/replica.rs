@@ -14,6 +14,7 @@ use super::outside::Outside;
 use super::rows::{RowReader, now_millis, open_if_exists};
 use super::transfer::following;
 use super::{KeyGap, KeyValueTables, StoreReadError, VALUES, spacer};
+use crate::cost::for_store;
 use crate::state::{Database, IsCancelled, catch_damage};
 
 /// A key with its value, or with none if it is deleted.
@@ -207,7 +208,11 @@ impl ReplicaRows {
             }
             Ok(freed)
         };
-        let freed = self.tables.database.write_soon(write).await?;
+        let written = self.tables.database.write_soon(write);
+        let freed = match self.store.parse() {
+            Ok(store) => for_store(store, written).await?,
+            Err(_) => written.await?,
+        };
         self.tables.database.deleted(freed);
         Ok(())
     }

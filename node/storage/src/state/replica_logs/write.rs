@@ -71,6 +71,11 @@ impl LogWrite {
         &self.name.storage
     }
 
+    /// The store of its replica.
+    pub(super) fn store(&self) -> &ComponentId {
+        &self.name.store
+    }
+
     /// Adds the `next` change of the same replica.
     pub(in crate::state) fn merge(&mut self, mut next: Self) {
         let replaced = next.entries.first().map_or(next.last + 1, |first| first.position.index);

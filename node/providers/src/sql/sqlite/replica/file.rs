@@ -6,10 +6,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::cost::DiskMeter;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
+use wattle_node_storage::cost::DiskMeter;
 use wattle_node_storage::state::StoreWrite;
 use xxhash_rust::xxh3::xxh3_64;
 
