@@ -197,6 +197,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let mut changes = Vec::new();
         // Most evidence is a round trip, which changes no status.
         let is_round_trip = matches!(evidence, Evidence::RoundTrip(..));
+        let linked = if let Evidence::Linked(peer) = evidence { Some(peer) } else { None };
         self.membership.handle(now, evidence, &mut changes);
         if !is_round_trip {
             self.liveness.settles = self.membership.wake_at();
@@ -205,6 +206,11 @@ impl<C: Copy + Ord> MeshNode<C> {
             self.hole_punching.schedule_check();
         }
         self.note(changes);
+
+        // If it has returned before any change of status, the next suspicion would be hidden.
+        if let Some(peer) = linked {
+            self.liveness.parted.remove(&peer);
+        }
     }
 
     /// Handles the end of the last connection to a peer.
