@@ -73,9 +73,14 @@ struct Fetch {
 }
 
 impl Copier {
-    /// The state after a start. The terms of earlier pieces are not saved, but none is later than the saved one.
+    /// The state after a start. The terms of earlier pieces are not saved, but none is earlier than that of the copy's base.
     pub(super) fn new(meta: &Meta) -> Self {
-        let source = meta.standing.relies_on_data().then_some((meta.term, meta.whole_from));
+        let base = match &meta.standing {
+            Standing::Copying { base, .. } => base,
+            _ => &meta.base,
+        };
+        let source =
+            meta.standing.relies_on_data().then_some((base.position.term, meta.whole_from));
         Self { sources: source.into_iter().collect(), ..Self::default() }
     }
 }
