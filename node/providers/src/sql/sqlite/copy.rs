@@ -38,11 +38,16 @@ impl SqlSnapshot {
         let connection = super::vfs::connect(source.path())?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
         // In any other journal mode, as after a restore, a reader blocks writers.
-        connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN").map_err(explain)?;
+        connection.execute_batch("PRAGMA journal_mode = WAL").map_err(explain)?;
+        // An idle database would otherwise fail every backup after a failed sync.
+        let syncs = SharedSyncs::of(source.path());
+        syncs.mend(&connection)?;
+
+        connection.execute_batch("BEGIN").map_err(explain)?;
         // The first read fixes the snapshot.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
         // It may have commits whose callers are still waiting for the disk.
-        SharedSyncs::of(source.path()).block_until_durable()?;
+        syncs.block_until_durable()?;
         Ok(Self { connection, _source: source })
     }
 

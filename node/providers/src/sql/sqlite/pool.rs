@@ -23,6 +23,7 @@ use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 use super::replica::View;
 use super::shared_syncs::SharedSyncs;
+use super::statement::explain;
 
 /// Maximum number of connections. One writes at a time, while the others read.
 pub(super) const MAX_CONNECTIONS: usize = 8;
@@ -369,7 +370,8 @@ impl InUse {
         let connection = self.connection.insert(connection);
         running.begin(connection.interrupt_handle())?;
         let was_open = !connection.of_component().is_autocommit();
-        let mended = if was_open { Ok(()) } else { pool.syncs.mend(connection) };
+        let mend = |plain: &_| Ok(if was_open { Ok(()) } else { pool.syncs.mend(plain) });
+        let mended = connection.as_node(mend).map_err(explain).flatten();
         let outcome = mended.and_then(|()| work(connection));
         running.end();
 

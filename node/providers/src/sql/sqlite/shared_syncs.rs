@@ -18,13 +18,13 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use rusqlite::Connection;
 use tokio::sync::watch;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_node_local::data_dir::{Release, may_roll_back_before};
 use wattle_runtime::PendingCommits;
 
 use super::checksums::LogChecksums;
-use super::connection::Guarded;
 use super::log::LogPosition;
 use super::statement::explain;
 use super::sync_mark;
@@ -159,12 +159,17 @@ impl SharedSyncs {
     /// After a failed sync, copies the log into the database. Blocks. `connection` has no transaction open.
     ///
     /// Another sync would not do: the kernel may have dropped the writes that failed, and would report success.
-    pub(super) fn mend(&self, connection: &Guarded) -> Result<(), SqlError> {
-        let _alone = self.mending.lock();
-        let Some(failure) = self.progress.borrow().failure.clone() else { return Ok(()) };
+    pub(super) fn mend(&self, connection: &Connection) -> Result<(), SqlError> {
+        let failure = || self.progress.borrow().failure.clone();
+        let Some(seen) = failure() else { return Ok(()) };
+        // A reader can hold a checkpoint up for seconds, and nothing could interrupt a wait here.
+        let Some(_alone) = self.mending.try_lock() else { return Err(seen) };
+        let Some(failure) = failure() else { return Ok(()) };
         let deferred = self.state.lock().deferred;
 
-        let is_busy = connection.number("PRAGMA wal_checkpoint(TRUNCATE)").map_err(explain)? != 0;
+        let checkpoint =
+            connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
+        let is_busy: bool = checkpoint.map_err(explain)?;
         // A recovery must not replay a part of the old log.
         let sync = || File::open(self.database.with_file_name(LOG))?.sync_all();
         if is_busy || sync().is_err() {

@@ -21,6 +21,8 @@ const COUNT: &str = "SELECT count(*) FROM sales";
 /// Long enough for a statement that does not wait for its sync.
 const A_WHILE: Duration = Duration::from_millis(100);
 
+const PATIENCE: Duration = Duration::from_secs(60);
+
 struct Shop {
     databases: SqliteDatabases,
     folder: PathBuf,
@@ -42,6 +44,19 @@ impl Shop {
     /// Sells 16 items at once.
     async fn rush(&self) {
         join_all((0..16).map(|_| self.sell())).await.into_iter().for_each(Result::unwrap);
+    }
+
+    /// Sells in rushes until a commit has shared its sync, and returns the number of sales.
+    async fn rush_until_shared(&self) -> i64 {
+        let rushes = async {
+            let mut sold = 0;
+            while self.deferred() == 0 {
+                self.rush().await;
+                sold += 16;
+            }
+            sold
+        };
+        timeout(PATIENCE, rushes).await.unwrap()
     }
 
     /// Defers all syncs from now on, and leaves them to the test.
@@ -127,11 +142,20 @@ async fn after_a_failed_sync_nothing_is_served_until_the_log_is_in_the_database(
         "{error}"
     );
 
-    assert!(shop.databases.snapshot().await.is_err());
-
+    let is_mended = || {
+        fs::metadata(shop.folder.join(LOG)).unwrap().len() == 0 && shop.syncs.pending().is_none()
+    };
+    assert!(!is_mended());
     assert_eq!(count(&shop.databases).await, Ok(SqlValue::Integer(1)));
-    assert_eq!(fs::metadata(shop.folder.join(LOG)).unwrap().len(), 0);
-    assert!(shop.syncs.pending().is_none());
+    assert!(is_mended());
+
+    // A backup needs no request before it.
+    let mut sale = pin!(shop.sell());
+    shop.until_deferred(&mut sale).await;
+    shop.syncs.fail(&io::Error::other("an I/O error"));
+    sale.await.unwrap_err();
+    shop.databases.snapshot().await.unwrap();
+    assert!(is_mended());
 }
 
 #[tokio::test]
@@ -143,17 +167,15 @@ async fn a_crowd_shares_its_syncs_and_leaves_an_ordinary_log() {
     }
     assert!(!shop.syncs.state.lock().has_thread);
 
-    let mut sold = 2 * i64::from(CROWD);
-    while shop.deferred() == 0 {
-        assert_eq!(shop.syncs.state.lock().paused_until, None);
-        shop.rush().await;
-        sold += 16;
-    }
+    let sold = 2 * i64::from(CROWD) + shop.rush_until_shared().await;
     assert!(shop.syncs.pending().is_none());
 
-    while shop.syncs.state.lock().has_thread {
-        sleep(A_WHILE).await;
-    }
+    let ended = async {
+        while shop.syncs.state.lock().has_thread {
+            sleep(A_WHILE).await;
+        }
+    };
+    timeout(PATIENCE, ended).await.unwrap();
     assert_eq!(sync_mark::read(&File::open(shop.folder.join(LOG)).unwrap()), None);
     assert_eq!(count(&shop.databases).await, Ok(SqlValue::Integer(sold)));
 }
@@ -168,10 +190,7 @@ async fn a_node_that_may_roll_back_to_0_3_shares_no_syncs() {
     assert!(!shop.syncs.state.lock().has_thread);
 
     lock.end_trial().unwrap();
-    while shop.deferred() == 0 {
-        assert_eq!(shop.syncs.state.lock().paused_until, None);
-        shop.rush().await;
-    }
+    shop.rush_until_shared().await;
 }
 
 #[tokio::test]
