@@ -23,7 +23,6 @@ use std::thread::JoinHandle;
 use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
 use tokio::sync::oneshot;
-use wattle_contracts::id::ComponentId;
 use wattle_node_local::data_dir::DataDirLock;
 
 pub use self::abortable::UncertainCommit;
@@ -35,7 +34,7 @@ pub(super) use self::tail::{Routine, Subject, TAIL};
 use self::tail::{SharedTail, Tail};
 pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
-use self::writer::{Job, job, write_batches};
+use self::writer::{ChargedJob, Job, job, write_batches};
 use super::reserve::Reserve;
 use crate::cost::store_of_task;
 
@@ -60,7 +59,7 @@ struct Inner {
     lone: Arc<LoneWrites>,
     tail: SharedTail,
     // Dropped before the thread is joined, which ends it.
-    jobs: Option<SyncSender<Queued<(Job, Option<ComponentId>)>>>,
+    jobs: Option<SyncSender<Queued<ChargedJob>>>,
     writer: Option<JoinHandle<()>>,
 }
 
@@ -256,7 +255,7 @@ impl Database {
     fn send(&self, urgency: Urgency, job: Job) -> Result<()> {
         let jobs = self.inner.jobs.as_ref().context("the database is closed")?;
         // A full queue means that the disk can't keep up. Fail at once instead of blocking the caller.
-        jobs.try_send((urgency, (job, store_of_task()))).map_err(|_| {
+        jobs.try_send((urgency, ChargedJob { job, store: store_of_task() })).map_err(|_| {
             anyhow::anyhow!("overloaded: {QUEUE} writes are already waiting for the disk")
         })
     }

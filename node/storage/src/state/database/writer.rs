@@ -54,13 +54,20 @@ where
     })
 }
 
-/// Runs until the queue is closed. Each job comes with the store that pays for it, if there is one.
+/// A job in the queue.
+pub(super) struct ChargedJob {
+    pub(super) job: Job,
+    /// The store that pays for its writes.
+    pub(super) store: Option<ComponentId>,
+}
+
+/// Runs until the queue is closed.
 pub(super) fn write_batches(
     file: &DatabaseFile,
     tail: &mut Tail,
     reserve: &Arc<Reserve>,
     lone: &LoneWrites,
-    queue: &Receiver<Queued<(Job, Option<ComponentId>)>>,
+    queue: &Receiver<Queued<ChargedJob>>,
 ) {
     let mut is_settled = true;
     // The stores of the last transaction, which also pay for the allocator state.
@@ -85,8 +92,8 @@ pub(super) fn write_batches(
             }
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let (batch, stores): (_, Vec<_>) =
-            batch::gather(first, queue, batch::MAX_DELAY).into_iter().unzip();
+        let batch = batch::gather(first, queue, batch::MAX_DELAY).into_iter();
+        let (batch, stores): (_, Vec<_>) = batch.map(|one| (one.job, one.store)).unzip();
         let _meter = DiskMeter::start(stores.clone());
         let batch = changes_of(batch, file, tail, reserve);
         if batch.is_empty() {

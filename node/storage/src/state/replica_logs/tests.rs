@@ -194,7 +194,7 @@ proptest! {
         let mut node = Node::new();
         for (step, number) in steps {
             let base = node.expected.meta.base.position.index;
-let last = node.last();
+            let last = node.last();
             let kept = last.saturating_sub(number).max(base);
             match step {
                 0 | 1 => node.write(change(base, 1, last + 1..=last + number)),
