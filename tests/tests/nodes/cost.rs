@@ -101,7 +101,7 @@ fn bytes_of(cost: &Value, wanted: impl Fn(&Value) -> bool) -> [u64; 2] {
 }
 
 /// Checks the growth of a shop's reported cost against the bytes that were `measured` from outside meanwhile.
-fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) {
+fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) -> Result<(), String> {
     let growth = |wanted: fn(&Value) -> bool| {
         let [earlier, later] = [before, after].map(|cost| bytes_of(cost, wanted));
         [later[0] - earlier[0], later[1] - earlier[1]]
@@ -117,10 +117,10 @@ fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) {
     println!("{figures}");
 
     // The link also carries Ethernet's headers and ARP.
-    assert!((80..=105).contains(&(100 * line / link)), "{figures}");
-    assert!((90..=105).contains(&(100 * disk / (one + other))), "{figures}");
-    assert!(store_disk > disk * 3 / 4, "{figures}");
-    assert!(store_line > line / 4 && store_line > calls_line && calls_line > 0, "{figures}");
+    holds((80..=105).contains(&(100 * line / link)), &figures)?;
+    holds((90..=105).contains(&(100 * disk / (one + other))), &figures)?;
+    holds(store_disk > disk * 3 / 4, &figures)?;
+    holds(store_line > line / 4 && store_line > calls_line && calls_line > 0, &figures)
 }
 
 #[tokio::test]
@@ -131,19 +131,22 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
         return;
     }
     let mut chain = Chain::start("").await;
-    let start = chain.cost();
-    let shown_at_start = shown_cost(&chain.tills[0], "south").await;
 
     // The first period still has the traffic of the shop's opening. Each is longer than the delay of a flush.
     eventually("the sales are cheap", 10 * PATIENCE, async || {
+        let shown_before = shown_cost(&chain.tills[0], "south").await;
         let before = chain.cost();
         for till in chain.tills.iter().cycle().take(SALES as usize) {
             succeeds(till, "POST", "/sell/tea").await;
             sleep(Duration::from_millis(1500)).await;
         }
-        let [line, one, other, _] = chain.cost_since(before).map(|bytes| bytes / SALES);
+        let measured = chain.cost_since(before);
+        let shown = shown_cost(&chain.tills[0], "south").await;
+
+        let [line, one, other, _] = measured.map(|bytes| bytes / SALES);
         println!("a sale: {line} bytes on the line, {one} and {other} on the tills");
-        holds(line <= 3000 && one.max(other) <= 48 << 10, [line, one, other])
+        holds(line <= 3000 && one.max(other) <= 48 << 10, [line, one, other])?;
+        check_reported(&shown_before, &shown, measured)
     })
     .await;
 
@@ -153,9 +156,6 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
         holds(books == receipts, format!("{books} against {receipts}"))
     })
     .await;
-
-    let shown = shown_cost(&chain.tills[0], "south").await;
-    check_reported(&shown_at_start, &shown, chain.cost_since(start));
 
     // The office pays for the tiebreaker and the history under the store's name.
     let office = &chain.office.machine;

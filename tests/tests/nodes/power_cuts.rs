@@ -92,6 +92,10 @@ async fn play(seed: u64, names: &[&'static str]) {
         let callers = tills.iter().cycle().take(CALLERS).map(|till| sell(till, &seen));
         let cut = async {
             sleep(selling).await;
+            eventually("the commits share their syncs", PATIENCE, async || {
+                holds(is_replicated || has_marked_log(&tills[0].data()), "no log is marked")
+            })
+            .await;
             // Paused first, so that no node sees its disk fail.
             hit.iter().for_each(|at| tills[*at].pause());
             hit.iter().for_each(|at| disks[*at].cut_power());
@@ -149,7 +153,7 @@ fn drop_replicas(manifest: &Path) {
 /// Whether a file at or below `path` is an SQLite log whose commits were sharing their syncs.
 fn has_marked_log(path: &Path) -> bool {
     match fs::read_dir(path) {
-        Ok(mut entries) => entries.any(|entry| has_marked_log(&entry.unwrap().path())),
+        Ok(entries) => entries.flatten().any(|entry| has_marked_log(&entry.path())),
         Err(_) => getxattr(path, "user.wattle.synced", &mut [0_u8; 16]).is_ok(),
     }
 }
