@@ -12,11 +12,14 @@ use http_body::{Body, Frame, SizeHint};
 use super::OutputGate;
 use crate::http_body::BodyError;
 
+/// `None` at the end of the body.
+type NextFrame = Option<Result<Frame<Bytes>, BodyError>>;
+
 /// A body whose frames, and whose end, each wait for the gate.
 pub(crate) struct GatedBody<B> {
     body: B,
     gate: Arc<OutputGate>,
-    held: Option<BoxFuture<'static, Option<Result<Frame<Bytes>, BodyError>>>>,
+    held: Option<BoxFuture<'static, NextFrame>>,
 }
 
 impl<B> GatedBody<B> {
@@ -33,10 +36,7 @@ where
     type Data = Bytes;
     type Error = BodyError;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
         loop {
             if let Some(held) = &mut self.held {
                 let frame = ready!(held.as_mut().poll(context));
