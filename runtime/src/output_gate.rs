@@ -164,5 +164,5 @@ fn lost(error: &SqlError) -> SqlError {
 
 /// The component has run, so the call must not be repeated as an unprocessed one.
 fn call_error(error: &SqlError) -> CallError {
-    CallError::new(ErrorKind::Unreachable, error.why.clone()).of_caller()
+    CallError::new(ErrorKind::Unreachable, error.why.clone())
 }

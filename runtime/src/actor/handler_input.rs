@@ -15,7 +15,7 @@ use crate::host::delivery::CurrentMessage;
 use crate::state::State;
 
 /// The outer error is a trap. The inner one is the text that the handler returned.
-type Handled<E = String> = wasmtime::Result<Result<(), E>>;
+pub(super) type Handled<E = String> = wasmtime::Result<Result<(), E>>;
 
 /// A handler in an instance.
 pub(super) struct Callee<'a> {

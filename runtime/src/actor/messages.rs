@@ -10,7 +10,7 @@ use wattle_contracts::id::ContractId;
 use wattle_contracts::record::Work;
 use wattle_contracts::wire::reasons::Reason;
 
-use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
+use super::handler_input::{Callee, Delivery, Handled, HandlerInput, MessageInterface};
 use super::instances::Seat;
 use super::{Actor, Export};
 use crate::host::inbox::InboxTransaction;
@@ -153,7 +153,7 @@ impl Actor {
         seat: &mut Seat,
         export: &Export,
         arguments: impl HandlerInput,
-    ) -> wasmtime::Result<Result<(), String>> {
+    ) -> Handled {
         let gate = seat.watch_gate()?;
         let state = seat.state_mut()?;
         // A reply leaves at once.
