@@ -20,7 +20,7 @@ const MAX_LATENESS: Duration = Duration::from_millis(1500);
 /// A delay is forgotten after the node has run for this many times as long.
 const RECOVERY_FACTOR: u32 = 10;
 
-/// How late this node has recently been.
+/// The worst recent delay of this node's timers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LocalHealth {
     lateness: Duration,
