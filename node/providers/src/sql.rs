@@ -7,6 +7,7 @@ pub(crate) mod files;
 mod import;
 mod managed;
 mod migrator;
+mod portable;
 mod process;
 mod queries_only;
 mod routed;
@@ -38,6 +39,7 @@ pub use self::import::{
 };
 pub use self::managed::Managed;
 pub use self::migrator::{MigrationPlan, Migrator, UncommittedMigrations};
+pub use self::portable::Portable;
 pub use self::queries_only::{QueriesOnly, ReaderTurns};
 pub use self::routed::{DatabaseLink, RoutedDatabase};
 pub use self::script::{ScriptFailure, run_queries, run_script};

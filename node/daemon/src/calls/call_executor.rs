@@ -2,7 +2,8 @@
 //!
 //! A short call finishes before another thread could wake up, but a long one would block the mesh thread. So each
 //! component's calls are timed. Those of a component that is usually slow go straight to the pool. A call that is
-//! unexpectedly slow moves there at its next yield point, which the runtime's tick guarantees.
+//! unexpectedly slow moves there at its next yield point, which the runtime's tick guarantees. Between the statements of a write
+//! transaction, a call is on neither, but on the database's thread ([`Portable`]).
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -17,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
+use wattle_node_providers::sql::Portable;
 
 /// Mean compute time between yields above which a component's calls run in the worker pool. Beyond it, the cost of
 /// waking another thread is comparatively small.
@@ -128,20 +130,20 @@ impl CallLatency {
 }
 
 /// A call, with its accumulated poll time and number of polls.
-struct Timed<F> {
-    call: Pin<Box<F>>,
+struct Timed<T> {
+    call: Portable<T>,
     latency: Arc<CallLatency>,
     spent: Duration,
     turns: u32,
 }
 
-impl<F: Future> Timed<F> {
-    fn new(call: F, latency: Arc<CallLatency>) -> Self {
-        Self { call: Box::pin(call), latency, spent: Duration::ZERO, turns: 0 }
+impl<T: Send + 'static> Timed<T> {
+    fn new(call: impl Future<Output = T> + Send + 'static, latency: Arc<CallLatency>) -> Self {
+        Self { call: Portable::new(call), latency, spent: Duration::ZERO, turns: 0 }
     }
 
     /// Polls the call inline. Returns `None` as soon as it should move to the worker pool.
-    async fn while_quick(&mut self) -> Option<F::Output> {
+    async fn while_quick(&mut self) -> Option<T> {
         if self.latency.slow.load(Ordering::Relaxed) {
             None
         } else {
@@ -150,7 +152,7 @@ impl<F: Future> Timed<F> {
     }
 
     /// Like `poll`; ready with `None` when it has just held its thread for too long.
-    fn poll_while_quick(&mut self, cx: &mut Context<'_>) -> Poll<Option<F::Output>> {
+    fn poll_while_quick(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         let before = self.spent;
         match Pin::new(&mut *self).poll(cx) {
             Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
@@ -160,12 +162,12 @@ impl<F: Future> Timed<F> {
     }
 }
 
-impl<F: Future> Future for Timed<F> {
-    type Output = F::Output;
+impl<T: Send + 'static> Future for Timed<T> {
+    type Output = T;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let begun = Instant::now();
-        let polled = self.call.as_mut().poll(cx);
+        let polled = Pin::new(&mut self.call).poll(cx);
         self.spent += begun.elapsed();
         self.turns = self.turns.saturating_add(1);
         if polled.is_ready() {

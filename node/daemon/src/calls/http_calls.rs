@@ -12,6 +12,7 @@ use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::ImportTarget;
 use wattle_node_providers::http::http_message;
+use wattle_node_providers::sql::Portable;
 use wattle_runtime::{Actor, CallContext, HttpBody, HttpTimeouts, MovingDeadline};
 
 use super::CallRouter;
@@ -30,7 +31,8 @@ impl CallRouter {
         target: &ComponentId,
         request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        self.http_along(context, target, None, request).await
+        let (router, target) = (Arc::clone(self), target.clone());
+        Portable::new(async move { router.http_along(context, &target, None, request).await }).await
     }
 
     /// As [`Self::http`], on a node that `link` allows.

@@ -290,7 +290,10 @@ impl InUse {
         F: FnOnce(&Guarded) -> Result<T, SqlError> + Send + 'static,
     {
         let (result, _waiting) = self.start(Step::Inner, |mut own, running| {
-            Ok((own.run(running, |connection| work(connection))?, own))
+            match own.run(running, |connection| work(connection)) {
+                Ok(outcome) => (Ok((outcome, own)), None),
+                Err(error) => (Err(error), Some(own)),
+            }
         });
         result.await.unwrap_or_else(|_| Err(aborted()))
     }
@@ -323,7 +326,8 @@ impl InUse {
         T: Send + 'static,
         F: FnOnce(&mut Guarded) -> Result<T, SqlError> + Send + 'static,
     {
-        let (result, _waiting) = self.start(Step::Last, |mut own, running| own.run(running, work));
+        let (result, _waiting) =
+            self.start(Step::Last, |mut own, running| (own.run(running, work), Some(own)));
         result.await.unwrap_or_else(|_| Err(aborted()))
     }
 
@@ -332,10 +336,11 @@ impl InUse {
         self.access.pool.syncs.pending()
     }
 
+    /// `job` returns its result, and the connection if it is done with it.
     fn start<T: Send + 'static>(
         self,
         step: Step,
-        job: impl FnOnce(Self, &Running) -> T + Send + 'static,
+        job: impl FnOnce(Self, &Running) -> (T, Option<Self>) + Send + 'static,
     ) -> (oneshot::Receiver<T>, Waiting) {
         let running = Arc::new(Running::default());
         let waiting = Waiting(Arc::clone(&running));
@@ -345,7 +350,11 @@ impl InUse {
             return (handoff.start(job, step == Step::Inner), waiting);
         }
         let (done, result) = oneshot::channel();
-        spawn_blocking(move || drop(done.send(job())));
+        spawn_blocking(move || {
+            let (outcome, released) = job();
+            drop(released);
+            drop(done.send(outcome));
+        });
         (result, waiting)
     }
 
