@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::requirement;
+use crate::{preload, requirement};
 
 /// An hour, in seconds.
 pub const HOUR: i64 = 3600;
@@ -32,14 +32,8 @@ impl Clock {
 
     /// A clock that shows the real time and keeps its files in `folder`.
     pub fn new(folder: &Path, name: &str) -> Self {
-        let (file, library) = (folder.join(format!("{name}.clock")), folder.join("clock.so"));
-        if !library.exists() {
-            let source = folder.join("clock.c");
-            fs::write(&source, include_str!("clock/offset.c")).unwrap();
-            let mut cc = Command::new("cc");
-            cc.args(["-shared", "-fPIC", "-O", "-Wall", "-Werror", "-o"]).arg(&library).arg(source);
-            assert!(cc.status().unwrap().success());
-        }
+        let file = folder.join(format!("{name}.clock"));
+        let library = preload::library(folder, "clock", include_str!("clock/offset.c"));
         fs::write(&file, 0_i64.to_ne_bytes()).unwrap();
         Self { file, library }
     }

@@ -23,6 +23,7 @@ pub(crate) mod messaging;
 pub(crate) mod messenger;
 mod migrations;
 mod operator_calls;
+mod pending_commits;
 mod provider_calls;
 mod repeated_calls;
 mod replay_buffer;

@@ -41,7 +41,7 @@ pub use self::managed::Managed;
 pub use self::migrator::{MigrationPlan, Migrator, UncommittedMigrations};
 pub use self::portable::Portable;
 pub use self::queries_only::{QueriesOnly, ReaderTurns};
-pub use self::routed::{DatabaseLink, RoutedDatabase};
+pub use self::routed::{DatabaseLink, LinkReply, RoutedDatabase};
 pub use self::script::{ScriptFailure, run_queries, run_script};
 pub use self::serving::{MAX_TRANSACTION_TIME, ServedDatabases, open_databases, roll_back};
 pub use self::snapshot::DatabasesSnapshot;

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
-use wattle_contracts::provider::{SqlError, SqlOperation, SqlReply, SqlStatement};
+use tokio::time::timeout_at;
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlStatement};
 
 use super::{CallContext, PendingCommits, SqlTransaction};
 
@@ -18,17 +19,16 @@ pub trait TransactionRoute: Send + Sync + 'static {
 
     /// Sends `operation` without waiting for its reply.
     fn tell(&self, operation: SqlOperation);
-
-    /// See [`SqlTransaction::run_ahead`].
-    fn run_ahead(&self, _transaction: u64) -> Option<PendingCommits> {
-        None
-    }
 }
 
 /// A transaction that a component has open.
 pub struct OpenTransaction<R: TransactionRoute> {
     route: R,
     id: u64,
+    /// The earlier commits that its statements see, and for which the serving node does not wait.
+    seen: Option<PendingCommits>,
+    /// Whether its caller waits for those, so that its statements need not.
+    is_ahead: AtomicBool,
     /// Whether an error forbids the commit.
     has_failed: AtomicBool,
     /// Whether the serving node has confirmed the end.
@@ -38,7 +38,34 @@ pub struct OpenTransaction<R: TransactionRoute> {
 impl<R: TransactionRoute> OpenTransaction<R> {
     /// The transaction `id` at the end of `route`.
     pub fn new(route: R, id: u64) -> Self {
-        Self { route, id, has_failed: AtomicBool::new(false), has_ended: AtomicBool::new(false) }
+        Self::behind(route, id, None)
+    }
+
+    /// The same, if the serving node has left the wait for the `seen` commits to this end.
+    pub fn behind(route: R, id: u64, seen: Option<PendingCommits>) -> Self {
+        Self {
+            route,
+            id,
+            seen,
+            is_ahead: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
+        }
+    }
+
+    /// Waits until the `seen` commits are durable, and otherwise rolls back.
+    async fn wait_for(&self, seen: &PendingCommits, context: &CallContext) -> Result<(), SqlError> {
+        let why = match timeout_at(context.deadline, seen.durable()).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.why,
+            Err(_) => "the call has timed out".into(),
+        };
+        self.fail();
+
+        let why = format!(
+            "the transaction was rolled back, because the commits before it may be lost: begin another one ({why})"
+        );
+        Err(SqlError::new(SqlErrorKind::RolledBack, why))
     }
 
     /// Forbids the commit, and releases the locks.
@@ -50,7 +77,8 @@ impl<R: TransactionRoute> OpenTransaction<R> {
 
 impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
     fn run_ahead(&self) -> Option<PendingCommits> {
-        self.route.run_ahead(self.id)
+        self.is_ahead.store(true, Ordering::Relaxed);
+        self.seen.clone()
     }
 
     fn run<'a>(
@@ -62,6 +90,13 @@ impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
             if self.has_failed.load(Ordering::Relaxed) {
                 return Err(SqlError::transaction_over());
             }
+            if let Some(seen) = &self.seen
+                && !self.is_ahead.load(Ordering::Relaxed)
+            {
+                // Boxed, to keep the future of other statements small.
+                Box::pin(self.wait_for(seen, context)).await?;
+            }
+
             let is_recoverable = statement.is_recoverable();
             let reply = self.route.ask(context, SqlOperation::RunIn(self.id, statement)).await;
             // The serving node knows nothing of a statement that was refused or lost on the way, and would commit the others.
@@ -87,6 +122,9 @@ impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
                 Ok(_) => self.has_ended.store(true, Ordering::Relaxed),
                 Err(_) => self.fail(),
             }
+            if commit && ended.is_ok() {
+                self.seen.iter().for_each(PendingCommits::confirm);
+            }
             ended.map(drop)
         })
     }
@@ -104,10 +142,13 @@ impl<R: TransactionRoute> Drop for OpenTransaction<R> {
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+    use std::time::Duration;
 
+    use futures::FutureExt as _;
+    use tokio::sync::oneshot;
     use tokio::time::Instant;
     use wattle_contracts::call::Source;
-    use wattle_contracts::provider::{SqlErrorKind, SqlRequest};
+    use wattle_contracts::provider::SqlRequest;
 
     use super::*;
 
@@ -180,5 +221,56 @@ mod tests {
     async fn a_commit_that_does_not_arrive_is_followed_by_a_rollback() {
         let seen = commit_after(insert(), [false, true]).await;
         assert_eq!(seen, (Err(SqlErrorKind::Busy), vec!["execute", "roll-back"]));
+    }
+
+    /// A transaction behind commits that are durable when the sender sends, and lost when it is dropped.
+    fn behind(line: &Arc<Line>) -> (OpenTransaction<Arc<Line>>, oneshot::Sender<()>, CallContext) {
+        let (decide, decision) = oneshot::channel();
+        let lost = |_| SqlError::new(SqlErrorKind::Unavailable, "a failover");
+        let seen = PendingCommits::new(async move { decision.await.map_err(lost) });
+        let context = CallContext::new(Source::Operator, Instant::now() + Duration::from_secs(5));
+        (OpenTransaction::behind(Arc::clone(line), 7, Some(seen)), decide, context)
+    }
+
+    #[tokio::test]
+    async fn a_statement_waits_for_the_commits_that_its_caller_does_not_wait_for() {
+        let line = Arc::<Line>::default();
+        let (transaction, decide, context) = behind(&line);
+        let mut statement = transaction.run(&context, insert());
+        assert!((&mut statement).now_or_never().is_none());
+        assert!(line.arrived.lock().unwrap().is_empty());
+
+        decide.send(()).unwrap();
+        statement.await.unwrap();
+        assert_eq!(*line.arrived.lock().unwrap(), ["execute"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transaction_is_rolled_back_if_those_commits_are_lost_or_late() {
+        for is_lost in [true, false] {
+            let line = Arc::<Line>::default();
+            let (transaction, decide, context) = behind(&line);
+            let _undecided = (!is_lost).then_some(decide);
+
+            let error = transaction.run(&context, insert().recoverable()).await.unwrap_err();
+            assert_eq!(error.kind, SqlErrorKind::RolledBack, "{error}");
+            transaction.end(&context, true).await.unwrap_err();
+            assert_eq!(*line.arrived.lock().unwrap(), ["roll-back"]);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_successful_commit_proves_the_commits_that_it_has_run_ahead_of() {
+        for (commit, is_cut) in [(true, false), (true, true), (false, false)] {
+            let line = Arc::<Line>::default();
+            let (transaction, _undecided, context) = behind(&line);
+            let seen = transaction.run_ahead().unwrap();
+            transaction.run(&context, insert()).await.unwrap();
+            assert_eq!(seen.outcome(), None);
+
+            line.is_cut.store(is_cut, Ordering::Relaxed);
+            _ = transaction.end(&context, commit).await;
+            assert_eq!(seen.outcome(), (commit && !is_cut).then_some(Ok(())));
+        }
     }
 }

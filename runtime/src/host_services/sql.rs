@@ -1,9 +1,10 @@
 //! Databases that components can use.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
+use futures::future::{BoxFuture, OptionFuture, Shared};
 use wattle_contracts::provider::{SqlError, SqlReply, SqlStatement};
 
 use super::CallContext;
@@ -49,17 +50,31 @@ pub trait SqlTransaction: Send + Sync + 'static {
 
 /// Commits that can be read, but that a power cut or a failover can still take back. Clones are equal.
 #[derive(Clone)]
-pub struct PendingCommits(Arc<Shared<BoxFuture<'static, Result<(), SqlError>>>>);
+pub struct PendingCommits(Arc<CommitWait>);
+
+struct CommitWait {
+    outcome: Shared<BoxFuture<'static, Result<(), SqlError>>>,
+    /// A later commit has proved them durable.
+    is_confirmed: AtomicBool,
+}
 
 impl PendingCommits {
     /// The commits that are durable when `wait` succeeds. It must not depend on a later transaction or on its caller.
     pub fn new(wait: impl Future<Output = Result<(), SqlError>> + Send + 'static) -> Self {
-        Self(Arc::new(wait.boxed().shared()))
+        let outcome = wait.boxed().shared();
+        Self(Arc::new(CommitWait { outcome, is_confirmed: AtomicBool::new(false) }))
     }
 
     /// Waits until they are durable. An error means that they may be lost.
     pub fn durable(&self) -> impl Future<Output = Result<(), SqlError>> + Send + use<> {
-        Shared::clone(&self.0)
+        let is_confirmed = self.0.is_confirmed.load(Ordering::Relaxed);
+        let outcome = (!is_confirmed).then(|| self.0.outcome.clone());
+        OptionFuture::from(outcome).map(|outcome| outcome.unwrap_or(Ok(())))
+    }
+
+    /// Notes that a commit after them is durable. Their own outcome may be late, or lost on its way from another node.
+    pub(super) fn confirm(&self) {
+        self.0.is_confirmed.store(true, Ordering::Relaxed);
     }
 
     /// The result of [`Self::durable`], if that is known by now.

@@ -51,7 +51,6 @@ mod report;
 mod sale;
 mod same_node;
 mod sites;
-mod slow_disk;
 mod soak;
 mod sql;
 mod statistics;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use wattle_tests::http::get;
+use wattle_tests::slow_disk;
 
 use crate::commands::Options;
 use crate::helper::Helper;
@@ -15,7 +16,7 @@ use crate::report::{Comparison, Report, Target};
 use crate::syncs::SyncTrace;
 use crate::threads::Threads;
 use crate::timed::{Timed, compared, in_turns};
-use crate::{native_till, places, slow_disk};
+use crate::{native_till, places};
 
 pub(crate) const SELL: Exchange = Exchange {
     method: "POST",
@@ -135,7 +136,7 @@ async fn without_replicas(options: &Options, report: &mut Report) -> Result<()> 
 
 async fn on_slow_disk(options: &Options, report: &mut Report) -> Result<()> {
     let mut site = Site::at(places::on_disk("slow-sale")?)?;
-    site.preload = Some(slow_disk::library(&site.path(""))?);
+    site.preload = Some(slow_disk::library(&site.path("")));
     let (till, office) = open_shop(&site, APP).await?;
     drop(office);
 

@@ -119,6 +119,7 @@ mod secrets;
 mod sending;
 mod services;
 mod shared_code;
+mod shared_syncs;
 mod shop;
 mod site_address;
 mod site_health;

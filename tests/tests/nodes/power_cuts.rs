@@ -151,7 +151,7 @@ fn drop_replicas(manifest: &Path) {
 }
 
 /// Whether a file at or below `path` is an SQLite log whose commits were sharing their syncs.
-fn has_marked_log(path: &Path) -> bool {
+pub(crate) fn has_marked_log(path: &Path) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().any(|entry| has_marked_log(&entry.path())),
         Err(_) => getxattr(path, "user.wattle.synced", &mut [0_u8; 16]).is_ok(),

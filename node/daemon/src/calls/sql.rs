@@ -17,15 +17,17 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
-use wattle_node_providers::keyvalue::whole;
+use wattle_node_providers::keyvalue::{in_parts, whole};
 use wattle_node_providers::sql::{
-    CONTRACT, DatabaseLink, Owner, QueriesOnly, RoutedDatabase, ServedDatabases, roll_back,
+    CONTRACT, DatabaseLink, LinkReply, Owner, QueriesOnly, RoutedDatabase, ServedDatabases,
+    roll_back,
 };
 use wattle_node_stores::ProviderAccess as _;
-use wattle_runtime::{CallContext, PendingCommits};
+use wattle_runtime::CallContext;
 
 use super::CallRouter;
 use super::grants::{AuthorizedCall, component};
+use super::pending_commits::outcome_body;
 use super::provider_calls::{
     Provided, Route, body_permit, encode, reply_in_parts, unreadable_request, wire_error,
 };
@@ -89,7 +91,7 @@ impl DatabaseLink for LinkedDatabase {
         context: &CallContext,
         operation: Op,
         at: Option<NodeId>,
-    ) -> Result<SqlReply, SqlError> {
+    ) -> Result<LinkReply, SqlError> {
         let request = SqlRequest { database: self.database.clone(), operation };
         // The serving node checks this too. Checking early avoids encoding and sending an oversized request.
         request.check()?;
@@ -97,30 +99,24 @@ impl DatabaseLink for LinkedDatabase {
         let (context, span) = router.tracer.span_of_part(context, || span_of(&request));
         let reply = match self.send(&router, &context, request, at).await.map_err(SqlError::of_call)
         {
-            Ok(SqlReply::Failed(error)) => Err(error),
+            Ok(LinkReply { reply: SqlReply::Failed(error), .. }) => Err(error),
             reply => reply,
         };
         end_span(span, &reply);
         reply
-    }
-
-    fn run_ahead(&self, transaction: u64, at: NodeId) -> Option<PendingCommits> {
-        // Another node could not tell when its commits are durable.
-        let router = self.router.upgrade().filter(|router| router.state.id() == at)?;
-        router.providers.backends().transactions().run_ahead(transaction)
     }
 }
 
 impl LinkedDatabase {
     async fn send(
         &self,
-        router: &CallRouter,
+        router: &Arc<CallRouter>,
         context: &CallContext,
         mut request: SqlRequest,
         at: Option<NodeId>,
-    ) -> Result<SqlReply, CallError> {
+    ) -> Result<LinkReply, CallError> {
         if let (&Op::RollBack(id), Some(node)) = (&request.operation, at) {
-            return Box::pin(self.roll_back(router, context, id, node)).await;
+            return Box::pin(self.roll_back(router, context, id, node)).await.map(LinkReply::from);
         }
 
         let (desired, function) = (router.state.desired(), request.function());
@@ -154,13 +150,8 @@ impl LinkedDatabase {
             let transactions = router.providers.backends().transactions();
             let databases = ServedDatabases { node, backends: &copy, transactions };
             let server = (provider, LocalProvider::Backend(backend));
-            return Ok(Box::pin(databases.execute(
-                (node, &self.source),
-                server,
-                request,
-                context.deadline,
-            ))
-            .await);
+            let reply = databases.execute((node, &self.source), server, request, context.deadline);
+            return Ok(Box::pin(reply).await.into());
         }
 
         let route = router.route_along(&desired, link, context, at, "provider of SQL databases")?;
@@ -170,20 +161,23 @@ impl LinkedDatabase {
 
         let is_embedded = matches!(desired.target(provider), Ok(Target::Provider(spec)) if spec.kind.is_stateful());
         let is_counted = is_embedded && self.counters.attach(&mut request.operation);
-        let reply = match route {
+        let LinkReply { reply, seen } = match route {
             Route::Local(server) => {
                 let caller = (router.state.id(), &self.source);
-                router
+                let reply = router
                     .execute_sql(&desired, caller, (provider, server), request, context.deadline)
-                    .await
+                    .await;
+                let seen = router.providers.backends().transactions().run_ahead(&reply);
+                LinkReply { reply, seen }
             }
             Route::Remote(to) => {
-                let request = encode(provider, &request)?;
+                let request = in_parts(encode(provider, &request)?);
                 let header = call_header(context, provider, sql, function, Encoding::Message);
-                router.forward_request(to, link, header, request).await.map_err(in_doubt)?
+                let reply = router.forward(to, link, header, request).await.map_err(in_doubt)?;
+                router.read_sql_reply(provider, reply).await.map_err(in_doubt)?
             }
         };
-        Ok(if is_counted { self.counters.update(reply) } else { reply })
+        Ok(LinkReply { reply: if is_counted { self.counters.update(reply) } else { reply }, seen })
     }
 
     /// Rolls back the transaction `id` at `node`. That needs no link, or removing one would leave the database locked.
@@ -346,7 +340,19 @@ impl CallRouter {
         if status_at_begin.is_some_and(|status| status != caller_status()) {
             self.state.wake_scheduler();
         }
-        Ok(reply_in_parts(encode(provider, &reply)?))
+
+        let encoded = encode(provider, &reply)?;
+        // An earlier version would take the body for the reply, and can't hold back its outputs.
+        if status_at_begin.is_some()
+            && self.state.reads_0_4(authorized.origin)
+            && let Some(seen) = self.providers.backends().transactions().run_ahead(&reply)
+        {
+            return Ok(Reply {
+                payload: encoded,
+                body: Some(outcome_body(provider.clone(), &seen)),
+            });
+        }
+        Ok(reply_in_parts(encoded))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -29,10 +30,21 @@ pub trait DatabaseLink: Clone + Send + Sync + 'static {
         context: &CallContext,
         operation: Op,
         at: Option<NodeId>,
-    ) -> impl Future<Output = Result<SqlReply, SqlError>> + Send;
+    ) -> impl Future<Output = Result<LinkReply, SqlError>> + Send;
+}
 
-    /// See [`SqlTransaction::run_ahead`]. The node `at` has the `transaction` open.
-    fn run_ahead(&self, transaction: u64, at: NodeId) -> Option<PendingCommits>;
+/// The response to an operation.
+pub struct LinkReply {
+    /// The reply of the serving node.
+    pub reply: SqlReply,
+    /// If a transaction has begun: the earlier commits for which the calling end must wait, since its statements don't.
+    pub seen: Option<PendingCommits>,
+}
+
+impl From<SqlReply> for LinkReply {
+    fn from(reply: SqlReply) -> Self {
+        Self { reply, seen: None }
+    }
 }
 
 /// The database at the end of a link, as a component uses it.
@@ -44,7 +56,7 @@ impl<L: DatabaseLink> SqlDatabase for RoutedDatabase<L> {
         context: &'a CallContext,
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
-        Box::pin(self.0.ask(context, Op::Run(statement), None))
+        Box::pin(self.0.ask(context, Op::Run(statement), None).map_ok(|asked| asked.reply))
     }
 
     fn begin<'a>(
@@ -52,7 +64,7 @@ impl<L: DatabaseLink> SqlDatabase for RoutedDatabase<L> {
         context: &'a CallContext,
     ) -> BoxFuture<'a, Result<Arc<dyn SqlTransaction>, SqlError>> {
         Box::pin(async move {
-            let SqlReply::Begun { node, transaction } =
+            let LinkReply { reply: SqlReply::Begun { node, transaction }, seen } =
                 self.0.ask(context, Op::Begin, None).await?
             else {
                 return Err(SqlError::new(
@@ -61,7 +73,8 @@ impl<L: DatabaseLink> SqlDatabase for RoutedDatabase<L> {
                 ));
             };
             let route = Pinned { database: self.0.clone(), node };
-            Ok(Arc::new(OpenTransaction::new(route, transaction)) as Arc<dyn SqlTransaction>)
+            Ok(Arc::new(OpenTransaction::behind(route, transaction, seen))
+                as Arc<dyn SqlTransaction>)
         })
     }
 }
@@ -78,11 +91,7 @@ impl<L: DatabaseLink> TransactionRoute for Pinned<L> {
         context: &CallContext,
         operation: Op,
     ) -> impl Future<Output = Result<SqlReply, SqlError>> + Send {
-        self.database.ask(context, operation, Some(self.node))
-    }
-
-    fn run_ahead(&self, transaction: u64) -> Option<PendingCommits> {
-        self.database.run_ahead(transaction, self.node)
+        self.database.ask(context, operation, Some(self.node)).map_ok(|asked| asked.reply)
     }
 
     fn tell(&self, operation: Op) {

@@ -76,9 +76,10 @@ impl Transactions {
         Ok(id)
     }
 
-    /// See [`Transaction::run_ahead`]. Only the owner of the transaction `id`, on this node, may call it.
-    pub fn run_ahead(&self, id: u64) -> Option<PendingCommits> {
-        self.0.lock().get_mut(&id)?.transaction.as_mut()?.run_ahead()
+    /// Lets the transaction [run ahead](Transaction::run_ahead), if `reply` says that it has begun on this node.
+    pub fn run_ahead(&self, reply: &SqlReply) -> Option<PendingCommits> {
+        let SqlReply::Begun { transaction: id, .. } = reply else { return None };
+        self.0.lock().get_mut(id)?.transaction.as_mut()?.run_ahead()
     }
 
     /// Runs a statement in the transaction `id` of `owner`. An error ends it, unless the statement is
