@@ -1,7 +1,7 @@
 //! The segments of a file that a peer sends: a header and a patch.
 
 use wattle_contracts::wire;
-use wattle_mesh_net::patch::{self, Decoder, Effort, Segment};
+use wattle_mesh_core::patch::{self, Decoder, Effort, Segment};
 
 const BASE: &[u8] = b"The base of all patches here, which is long enough to be referred to.";
 const LIMIT: usize = 4096;

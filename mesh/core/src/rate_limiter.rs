@@ -1,14 +1,15 @@
 //! A rate limiter for connections that are not admitted yet, by source address.
 //!
 //! Such a connection costs memory and a handshake, so there are only a few slots for them. To keep
-//! one client from taking all slots, each address gets a few, and a token bucket (the leaky bucket
-//! as a meter, ITU-T I.371) limits how often it may connect. An address is forgotten once it has
-//! been quiet long enough for its bucket to refill.
+//! one client from taking all slots, each address gets a few, and a token bucket limits how often
+//! it may connect. An address is forgotten once it has been quiet long enough for its bucket to
+//! refill.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::time::Time;
+use super::token_bucket::{Rate, TokenBucket};
 
 /// The limits for each address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +22,12 @@ pub struct Config {
     pub every: Duration,
     /// Maximum number of tracked addresses.
     pub addresses: usize,
+}
+
+impl Config {
+    fn rate(&self) -> Rate {
+        Rate { burst: self.burst, every: self.every }
+    }
 }
 
 impl Default for Config {
@@ -44,11 +51,10 @@ pub enum RateLimited {
     Full,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy)]
 struct Known {
     pending: usize,
-    /// When its bucket is full again.
-    full_at: Time,
+    bucket: TokenBucket,
 }
 
 /// Counts connections by addresses of type `A`. Addresses that should share a limit must compare
@@ -69,30 +75,26 @@ impl<A: Ord> ConnectionRateLimiter<A> {
     /// call [`ConnectionRateLimiter::done`].
     pub fn check(&mut self, now: Time, address: A) -> Result<(), RateLimited> {
         if !self.known.contains_key(&address) && self.known.len() >= self.config.addresses {
-            self.known.retain(|_, known| known.pending > 0 || known.full_at > now);
+            self.known.retain(|_, known| known.pending > 0 || !known.bucket.is_full(now));
             if self.known.len() >= self.config.addresses {
                 return Err(RateLimited::Full);
             }
         }
-        let known = self.known.entry(address).or_insert(Known { pending: 0, full_at: now });
+        let known = self.known.entry(address).or_default();
         if known.pending >= self.config.pending {
             return Err(RateLimited::TooManyPending);
         }
-        let full_at = known.full_at.max(now).plus(self.config.every);
-        if full_at.since(now) > self.config.every * self.config.burst {
+        if !known.bucket.allows(self.config.rate(), now) {
             return Err(RateLimited::TooOften);
         }
-        known.full_at = full_at;
+        known.bucket.spend(self.config.rate(), now);
         known.pending += 1;
         Ok(())
     }
 
     /// Whether a connection from `address` would be one too many, without counting it.
     pub fn is_limited(&self, now: Time, address: &A) -> bool {
-        let Config { every, burst, .. } = self.config;
-        self.known
-            .get(address)
-            .is_some_and(|known| known.full_at.max(now).plus(every).since(now) > every * burst)
+        self.known.get(address).is_some_and(|known| !known.bucket.allows(self.config.rate(), now))
     }
 
     /// Releases the slot of a connection that was admitted or closed.

@@ -15,16 +15,14 @@
 //! Bounds: [`MAX_HINTED`] targets that were never admitted, of which the least trustworthy and
 //! oldest are evicted; [`MAX_ADDRESSES`] addresses for each; [`Config::at_once`] concurrent
 //! attempts, or fewer while this node is late ([`Redial::late`]), of which hints get at most half
-//! (`dial_slots`); a rate of attempts (`budget`). Admitted nodes are bounded by the certificates that the mesh's authority has
+//! (`dial_slots`); a rate of attempts (`DIAL_RATE`). Admitted nodes are bounded by the certificates that the mesh's authority has
 //! signed.
 
-mod budget;
 mod connection;
 mod dial_slots;
 mod peer_exchange;
 mod target;
 
-pub(crate) use budget::DialBudget;
 pub use connection::{DuplicateConnection, by_preference, superfluous, which_stays};
 pub use peer_exchange::{MAX_HINTS, PeerExchange, PeerExchangeRound, hints_for};
 pub use target::{DialTarget, HintSource};
@@ -38,6 +36,7 @@ use wattle_contracts::id::NodeId;
 
 use super::local_health;
 use super::time::Time;
+use super::token_bucket::{Rate, TokenBucket};
 use dial_slots::DialSlots;
 use target::Entry;
 
@@ -49,6 +48,10 @@ pub const MAX_ADDRESSES: usize = 16;
 
 /// The longest address, in bytes.
 pub const MAX_ADDRESS: usize = 256;
+
+/// The rate of attempts: 50 a second, after the burst that a node needs to join a large cell. The limit of concurrent
+/// attempts does not bound it, if they end quickly.
+pub(crate) const DIAL_RATE: Rate = Rate { burst: 256, every: Duration::from_millis(20) };
 
 /// Timing and limits of dialling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +121,7 @@ pub struct Redial {
     back: BTreeSet<Time>,
     /// The current limit of concurrent attempts, which is lowered while this node is late.
     at_once: usize,
-    budget: DialBudget,
+    budget: TokenBucket,
 }
 
 impl Redial {
@@ -134,7 +137,7 @@ impl Redial {
             barred: BTreeSet::new(),
             back: BTreeSet::new(),
             at_once: config.at_once,
-            budget: DialBudget::default(),
+            budget: TokenBucket::default(),
         }
     }
 
@@ -307,8 +310,8 @@ impl Redial {
         let hinted = due.iter().filter(|(.., is_trusted)| !*is_trusted);
         let mut paid = BTreeSet::new();
         for (_, _, target, _) in trusted.chain(hinted) {
-            if self.budget.allows(now) {
-                self.budget.spend(now);
+            if self.budget.allows(DIAL_RATE, now) {
+                self.budget.spend(DIAL_RATE, now);
                 paid.insert(target.clone());
             }
         }
@@ -340,7 +343,7 @@ impl Redial {
         let wanted = self.targets.iter().filter(|(target, entry)| {
             (hints_too || entry.is_trusted()) && self.is_wanted(target, entry)
         });
-        let allowed = self.budget.allowed_at();
+        let allowed = self.budget.available_at(DIAL_RATE, 1);
         let attempts = wanted.map(|(_, entry)| entry.next().max(allowed));
         attempts.chain(expiries).min().unwrap_or(Time::NEVER)
     }

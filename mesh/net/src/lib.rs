@@ -30,7 +30,6 @@ mod member_registry;
 mod mesh;
 mod messages;
 mod metrics;
-pub mod patch;
 mod peers;
 mod probe;
 mod progress;

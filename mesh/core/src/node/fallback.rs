@@ -12,7 +12,7 @@
 //! before that peer is dialled over TCP, since the handshake would only add to the load.
 //!
 //! Bounds: one waiting and one running attempt for each target of the redial loop, and [`MAX_ATTEMPTS`] running attempts
-//! for each transport. They have a [`DialBudget`] of their own, so that the redial loop can't starve them.
+//! for each transport. They have a [`TokenBucket`] of their own, so that the redial loop can't starve them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +23,9 @@ use wattle_contracts::id::NodeId;
 use super::dialling::ATTEMPT_TIMEOUT;
 use super::{MeshNode, Output};
 use crate::line::{self, Transport};
-use crate::redial::{Dial, DialBudget, DialTarget, HintSource, jittered};
+use crate::redial::{DIAL_RATE, Dial, DialTarget, HintSource, jittered};
 use crate::time::Time;
+use crate::token_bucket::TokenBucket;
 
 /// QUIC's head start on a local network.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ pub(super) struct Fallback {
     /// The peers that are on TCP, or were recently.
     retries: BTreeMap<NodeId, Retry>,
     false_alarms: BTreeMap<NodeId, FalseAlarms>,
-    budget: DialBudget,
+    budget: TokenBucket,
 }
 
 /// The recent stalls of one peer's QUIC connections that have ended by themselves.
@@ -170,7 +171,7 @@ impl Fallback {
     /// Whether another attempt may begin, if `places` of them may run at once.
     fn has_room(&self, now: Time, transport: Transport, places: usize) -> bool {
         let running = self.running.keys().filter(|(over, _)| *over == transport).count();
-        running < places && self.budget.allows(now)
+        running < places && self.budget.allows(DIAL_RATE, now)
     }
 }
 
@@ -294,7 +295,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         {
             return;
         }
-        self.fallback.budget.spend(now);
+        self.fallback.budget.spend(DIAL_RATE, now);
         self.fallback.running.insert(key, now.plus(ATTEMPT_TIMEOUT));
         self.out.push_back(Output::DialOver(transport, Dial { target, addresses }));
     }

@@ -16,12 +16,15 @@ use wattle_contracts::record::{TimerRun, TimerRuns};
 
 use super::{Output, TimerId, Timers};
 use crate::time::Time;
+use crate::token_bucket::{Rate, TokenBucket};
 
 /// The time in which the budget grows by one record, and so the usual age that a record reaches while runs go on.
 pub const RECORD_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// The budget of an app that has not written for long, in records.
 const FULL_BUDGET: u32 = 6;
+
+const RECORD_RATE: Rate = Rate { burst: FULL_BUDGET, every: RECORD_INTERVAL };
 
 /// The part of that which only the start or the end of a failure may use.
 const KEPT_FOR_FAILURES: u32 = 2;
@@ -72,8 +75,7 @@ struct OwnReport {
     revision: u64,
     /// The newest report, if it is only a note.
     note: Option<TimerRuns>,
-    /// The time at which the budget is full again.
-    full_at: Time,
+    budget: TokenBucket,
 }
 
 impl Notes {
@@ -112,7 +114,7 @@ impl Timers {
         let note = notes.find(|note| continues(note, record)).cloned();
         if by == self.me {
             let revision = record.revision;
-            let restarted = || OwnReport { revision, note: note.clone(), full_at: Time::ZERO };
+            let restarted = || OwnReport { revision, note: note.clone(), ..OwnReport::default() };
             self.notes.own.entry(record.app.clone()).or_insert_with(restarted);
         }
         self.handle_report(by, note.as_ref().unwrap_or(record), out);
@@ -155,8 +157,7 @@ impl Timers {
         own.revision = if has_confined { next } else { 0 };
         own.note = None;
 
-        let empty = now.plus(RECORD_INTERVAL * FULL_BUDGET);
-        own.full_at = own.full_at.max(now).plus(RECORD_INTERVAL).min(empty);
+        own.budget.spend(RECORD_RATE, now);
         out.push(Output::Write(self.own_runs(app)));
     }
 
@@ -184,8 +185,7 @@ impl Timers {
             // The end of a run that is recorded should follow at once.
             KEPT_FOR_FAILURES + 1 + u32::from(report.timers.values().any(is_running))
         };
-        let earlier = RECORD_INTERVAL * (FULL_BUDGET - needed);
-        Time::since_start(own.full_at.elapsed().saturating_sub(earlier))
+        own.budget.available_at(RECORD_RATE, needed)
     }
 }
 

@@ -132,8 +132,9 @@ pub(super) fn message(value: &impl Serialize) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use wattle_mesh_core::patch::Segment;
+
     use super::*;
-    use crate::patch::Segment;
 
     #[test]
     fn the_encoding_never_changes() {

@@ -10,13 +10,13 @@ use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_core::pacer::MIN_GRANT_BYTES;
+use wattle_mesh_core::patch::{Decoder, Segment};
 use wattle_mesh_core::transfers::TransferKey;
 
 use super::credit::CreditReader;
 use super::messages::{MAX_OFFERED_BASES, Request, Response, Resume};
 use super::{ArtifactExchange, ArtifactStream, CHUNK_BYTES, length, read_range, within};
 use crate::error::{FetchError, WrongData};
-use crate::patch::{Decoder, Segment};
 use crate::progress::TransferHandle;
 use crate::service::ArtifactSource;
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wattle_contracts::id::Digest;
+use wattle_mesh_core::patch::{self, Effort, MAX_BASES, Segment};
 
 use super::credit::CreditWriter;
 use super::messages::{MAX_OFFERED_BASES, Response, Resume, message};
 use super::{ArtifactExchange, ArtifactStream, read_range};
-use crate::patch::{self, Effort, MAX_BASES, Segment};
 use crate::service::ArtifactSource;
 
 /// Maximum numbers of concurrent compressions, which bound the memory and CPU for any number of fetchers.

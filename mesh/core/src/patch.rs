@@ -1,4 +1,5 @@
-//! Compresses a file with zstd, as a patch against a file that the receiver has. Transfers and bundles share this.
+//! Compresses a file with zstd, as a patch against a file that the receiver has. Transfers, bundles and
+//! records share this.
 
 mod segment;
 
