@@ -51,14 +51,21 @@ impl Control {
         match self {
             Self::Clock(_) => version > wire::VERSION,
             Self::Metered | Self::Statements(_) => version >= wire::RELEASE_0_3,
+            Self::Records(RecordMessage::Patches(_)) => version >= wire::RELEASE_0_4,
             _ => true,
         }
     }
 
-    /// Removes the records that a peer of this wire version can't read.
+    /// Removes the records that a peer of this wire version can't read, and asks it for whole records if it has no patches.
     #[must_use]
     pub fn readable_by(self, version: u16) -> Self {
         let Self::Records(mut message) = self else { return self };
+        if let RecordMessage::WantPatches(wanted) = &message
+            && version < wire::RELEASE_0_4
+        {
+            return Self::Records(RecordMessage::Want(wanted.iter().map(|(id, _)| *id).collect()));
+        }
+
         if let RecordMessage::Push { current, lost } | RecordMessage::Differ { current, lost, .. } =
             &mut message
         {
@@ -172,6 +179,24 @@ pub enum RecordMessage {
     Want(Vec<ElementId>),
     /// Announces elements with their timestamps, so that a node that lacks them can request them.
     Have(Vec<(ElementId, Hlc)>),
+    /// Requests these elements, each with the timestamp of the version that the sender holds. Needs Wattle 0.4.
+    WantPatches(Vec<(ElementId, Option<Hlc>)>),
+    /// The larger records in the response to `WantPatches`. The others are pushed.
+    Patches(Vec<RecordPatch>),
+}
+
+/// A current record, compressed against another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordPatch {
+    /// The element of the record.
+    pub id: ElementId,
+    /// Its timestamp.
+    pub at: Hlc,
+    /// The element and the timestamp of the other record, if there is one.
+    pub base: Option<(ElementId, Hlc)>,
+    /// The encoded record as a zstd frame. Its prefix is the encoded base, in Base64 if that is of another element.
+    #[serde(serialize_with = "at_once")]
+    pub bytes: Vec<u8>,
 }
 
 /// The id of an element: a prefix of the SHA-256 of its key and, for a superseded write, its version.

@@ -2,7 +2,7 @@
 
 use wattle_contracts::control::{
     Control, ElementId, ElementRange, HolePunch, NOTHING, PeerHint, Probe, RangeHashes, RangeTags,
-    RecordMessage,
+    RecordMessage, RecordPatch,
 };
 use wattle_contracts::record::{Hlc, Record};
 use wattle_contracts::signed_statement::SignedStatement;
@@ -45,6 +45,13 @@ pub fn exchange() -> Vec<RecordMessage> {
         },
         RecordMessage::Want(vec![ElementId([5; 16])]),
         RecordMessage::Have(lines()),
+        RecordMessage::WantPatches(lines().into_iter().map(|(id, at)| (id, Some(at))).collect()),
+        RecordMessage::Patches(vec![RecordPatch {
+            id: ElementId([5; 16]),
+            at: Hlc { millis: 10, counter: 0 },
+            base: lines().pop(),
+            bytes: vec![0x28, 0xb5, 0x2f, 0xfd],
+        }]),
     ]
 }
 

@@ -7,10 +7,13 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::control::{
     ElementId, ElementRange, MAX_CONTROL, NOTHING, RangeHashes, RangeTags, RecordMessage,
+    RecordPatch,
 };
-use wattle_contracts::record::{App, Hlc, Record, RecordBody, RecordKey};
+use wattle_contracts::id::Digest;
+use wattle_contracts::record::{App, ConfigRecord, Hlc, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
+use wattle_mesh_core::patch::{self, Effort};
 use wattle_mesh_core::records::{Limits, Output, Records, Stored, Write};
 use wattle_mesh_core::time::Time;
 
@@ -99,6 +102,18 @@ fn record(number: u64) -> Record {
     Record::sign(&super::member(), key, at, body).unwrap()
 }
 
+fn element_id(record: &Record) -> ElementId {
+    let digest = Digest::of(&wire::encode(&(0_u8, &record.key)).unwrap());
+    ElementId(*digest.as_bytes().first_chunk().unwrap())
+}
+
+fn patch_of(base: &Record, record: &Record) -> RecordPatch {
+    let id = element_id(record);
+    let [from, to] = [base, record].map(|one| wire::encode(one).unwrap());
+    let bytes = patch::make(&from, &to, Effort::Fast).unwrap();
+    RecordPatch { id, at: record.version.at, base: Some((id, base.version.at)), bytes }
+}
+
 pub fn seeds() -> Vec<Vec<u8>> {
     let all = ElementRange { digits: 0, path: 0 };
     let part = ElementRange { digits: 1, path: 0xa << 60 };
@@ -129,7 +144,19 @@ pub fn seeds() -> Vec<Vec<u8>> {
         current: vec![record(200)],
         lost: vec![aside.clone()],
     };
+    let patch = patch_of(&record(0), &newer);
+    let large = {
+        let body = RecordBody::Config(ConfigRecord { value: "x".repeat(500) });
+        let key = RecordKey::Config("app-0/web/text".parse().unwrap());
+        Record::sign(&super::member(), key, record(0).version.at, body).unwrap()
+    };
+    let wanted = vec![(element_id(&large), Some(large.version.at)), (patch.id, None)];
     let messages = [
+        vec![RecordMessage::Patches(vec![patch])],
+        vec![
+            RecordMessage::Push { current: vec![large], lost: vec![] },
+            RecordMessage::WantPatches(wanted),
+        ],
         vec![RecordMessage::Root([7; 32])],
         vec![RecordMessage::Ranges(vec![hashes(all)]), RecordMessage::Ranges(vec![hashes(part)])],
         vec![RecordMessage::Ranges(vec![RangeHashes { range: all, parts: [NOTHING; 16] }])],

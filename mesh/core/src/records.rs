@@ -30,7 +30,7 @@
 //! outside of the set, until this node's clock catches up or the writer's is corrected
 //! ([`future`]).
 //!
-//! For replication between cells, see [`remote_peers`] and [`metered_peers`]. A leaf holds only a
+//! For replication between cells, see [`remote_peers`], [`metered_peers`] and [`patches`]. A leaf holds only a
 //! part of the records ([`leaves`]). A node that is new at its site finds out when it has them ([`site_wait`]).
 //! A [`hardened`] mesh goes by the roster wherever a cell could misstate its role.
 //!
@@ -58,6 +58,7 @@ mod leaves;
 mod limits;
 mod metered_peers;
 mod output;
+mod patches;
 mod peer_progress;
 mod private_reports;
 mod ranges;
@@ -101,6 +102,7 @@ use catch_up::CatchUp;
 use future::Corrections;
 use leaves::LeafState;
 use metered_peers::MeteredPeers;
+use patches::Bases;
 use peer_progress::{NO_ROOT, PeerProgress};
 use relay_proof::RelayProof;
 use round_trips::RoundTrips;
@@ -179,7 +181,8 @@ pub struct Records {
     held_back: BTreeMap<RecordKey, Record>,
     corrections: Corrections,
     /// The requested versions, each with the timeout of its request.
-    wanted: BTreeMap<ElementId, (Hlc, Time)>,
+    wanted: BTreeMap<ElementId, (Hlc, Time, NodeId)>,
+    bases: Bases,
     round_trips: RoundTrips,
     peers: BTreeSet<NodeId>,
     /// Peers of other cells ([`remote_peers`]).
@@ -247,6 +250,7 @@ impl Records {
             held_back: BTreeMap::new(),
             corrections,
             wanted: BTreeMap::new(),
+            bases: Bases::default(),
             round_trips: RoundTrips::default(),
             peers: BTreeSet::new(),
             remote_peers: BTreeSet::new(),
@@ -367,14 +371,25 @@ impl Records {
                 self.compare_lines(moment, from, salt, lines, unknown, out);
             }
             RecordMessage::Want(ids) => {
-                if self.is_leaf_peer(from) || self.metered.contains(from) {
-                    self.rumours.note_fetched(from, &ids);
-                }
+                self.note_requested(from, &ids);
                 self.send(from, ids, out);
             }
+            RecordMessage::WantPatches(wanted) => {
+                let ids: Vec<ElementId> = wanted.iter().map(|(id, _)| *id).collect();
+                self.note_requested(from, &ids);
+                self.send_patches(from, wanted.into_iter().collect(), out);
+            }
+            RecordMessage::Patches(patches) => self.take_patches(moment, from, patches, rng, out),
             RecordMessage::Have(lines) => self.offered(moment, from, lines, out),
         }
         self.count_faults(now, from, out.get(before..).unwrap_or_default());
+    }
+
+    /// Keeps these elements from being repeated as fresh ones to a peer that gets its news by offers.
+    fn note_requested(&mut self, by: NodeId, ids: &[ElementId]) {
+        if self.is_leaf_peer(by) || self.metered.contains(by) {
+            self.rumours.note_fetched(by, ids);
+        }
     }
 
     fn is_silenced(&self, now: Time, from: NodeId) -> bool {
@@ -458,7 +473,7 @@ impl Records {
         }
         // Jitter keeps the rounds of different nodes apart.
         self.next_round = now.plus(SYNC_INTERVAL.mul_f64(rng.random_range(0.9..1.1)));
-        self.wanted.retain(|_, (_, until)| now < *until);
+        self.wanted.retain(|_, (_, until, _)| now < *until);
         self.release((now, wall), rng, out);
         self.rumours.forget(now);
         self.compare_with_metered(now, out);

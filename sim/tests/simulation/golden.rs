@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:fba8c8441207806e11b7ab03d34b85ac4a8006c33e7ad80f943cda33f54f051b";
+const HASH: &str = "sha256:f2a51d90474364a938216ba84f3b0a55f00b1710f969185950ea96a822f00e1e";
 
 #[test]
 fn the_golden_run_is_unchanged() {

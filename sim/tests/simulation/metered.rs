@@ -1,5 +1,7 @@
 //! Sites on metered links: quiet while idle, and as quick as others with changes.
 
+mod line_cost;
+
 use std::time::Duration;
 
 use wattle_mesh_core::cells::metered;

@@ -124,7 +124,11 @@ impl Records {
                 Err(reason) => out.push(Output::Refused { from: None, reason }),
             }
         }
+        let previous_size = self.set.size_of(&key);
         let previous = self.set.insert_as(id, size, record.clone()).map_err(RecordError::from)?;
+        if let Some((previous, size)) = previous.as_ref().zip(previous_size) {
+            self.keep_base(id, previous, size);
+        }
         let governs = self.learn(&record);
         if !self.is_exempt_from_dates(&record) || self.trusts_clock_of(record.version.writer) {
             self.clock.observe(wall, record.version.at);

@@ -13,6 +13,7 @@ use wattle_contracts::record::Record;
 use super::batch::batches;
 use super::hand_over::Pushed;
 use super::ranges::{Element, Kind};
+use super::reconcile::LINE_BYTES;
 use super::{
     BULK_UPDATE_THRESHOLD, EAGER_SYNC_PEERS, FRESH_BYTES, Output, RUMOUR_BATCH_DELAY, RUMOUR_BYTES,
     RUMOUR_FANOUT, RUMOUR_FANOUT_AFTER_PARTITION, Records, rumours, set,
@@ -108,7 +109,7 @@ impl Records {
         remote_peers.truncate(count as usize);
         for to in peers.into_iter().chain(remote_peers) {
             let news = self.rumours.exchange(now, to, &told);
-            self.send(to, news, out);
+            self.send_unasked(to, news, out);
         }
     }
 
@@ -123,7 +124,16 @@ impl Records {
         });
         let fresh: Vec<_> = fresh.collect();
         let news = self.rumours.exchange(now, to, &fresh);
-        self.send(to, news, out);
+        self.send_unasked(to, news, out);
+    }
+
+    /// Pushes or offers elements that the peer may have already.
+    fn send_unasked(&self, to: NodeId, ids: Vec<ElementId>, out: &mut Vec<Output>) {
+        let (pushed, offered) = self.push_or_offer(to, ids);
+        self.send(to, pushed, out);
+        for lines in self.batches(offered, |_| LINE_BYTES) {
+            out.push(Output::Send { to, message: RecordMessage::Have(lines) });
+        }
     }
 
     fn bytes_of<'a>(&self, ids: impl Iterator<Item = &'a ElementId>) -> usize {
@@ -138,6 +148,11 @@ impl Records {
         }
     }
 
+    /// Whether `peer` may be sent `record`.
+    pub(super) fn may_have(&self, peer: NodeId, record: &Record) -> bool {
+        self.may_send(peer, &record.key) && !self.is_withheld_from(peer, record)
+    }
+
     /// Sends these elements to a peer, as many as fit into one answer.
     pub(super) fn send(
         &self,
@@ -146,9 +161,7 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         let elements = ids.into_iter().filter_map(|id| self.set.ranges.get(&id));
-        let elements = elements.filter(|element| {
-            self.may_send(to, &element.record.key) && !self.is_withheld_from(to, &element.record)
-        });
+        let elements = elements.filter(|element| self.may_have(to, &element.record));
         // Records that grant rights go first, or those that need them would be refused until the next round.
         let mut elements: Vec<&Element> = elements.collect();
         elements.sort_by_key(|element| Rights::rank(&element.record.key));

@@ -274,6 +274,8 @@ impl Records {
         let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();
         self.note_step(now, from, !is_equal);
         self.describe_ranges(from, too_long, rng, out);
+        let (missing_there, offered) = self.push_or_offer(from, missing_there);
+        lines.extend(offered);
         let bytes = missing_there.iter().filter_map(|id| self.set.ranges.get(id));
         let bytes: usize = bytes.map(|element| self.cost(element)).sum();
         let mut answer = Vec::new();
@@ -325,7 +327,9 @@ impl Records {
                 }
                 Some(ours) if ours > at => drop(send.insert(id, ())),
                 // The same reading with another tag means two writers, or two records of one
-                // writer.
+                // writer. Or the record has arrived since the tags were sent, and then a patch of it
+                // is nearly empty. If it does differ, the peer asks for ours by its tag.
+                Some(_) if self.is_only_offered(from, &id) => want.push((id, at)),
                 Some(_) => {
                     send.insert(id, ());
                     want.push((id, at));
@@ -342,39 +346,47 @@ impl Records {
             let asked = held.into_iter().filter(|(_, element)| tags.contains(&tag(salt, element)));
             send.extend(asked.map(|(id, _)| (id, ())).filter(|(id, ())| !older_here.contains(id)));
         }
-        self.want(now, wall, from, want, out);
+        // Another cell pushes no large record, so a member that offers it and stays silent must not keep it away.
+        let insists = self.leaves.cells.contains_key(&from);
+        self.want((now, wall), from, want, insists, out);
         self.announce_withheld(from, send.keys(), out);
-        self.send(from, send.into_keys(), out);
+        let (pushed, offered) = self.push_or_offer(from, send.into_keys());
+        self.send(from, pushed, out);
+        // A plain offer would be ignored by a peer that has another record with the same reading.
+        self.send_lines(from, salt, offered, Vec::new(), out);
     }
 
     /// Requests records, except those that were just requested and those that would only be held
-    /// back.
+    /// back. If it `insists`, the requests to other peers don't count.
     pub(super) fn want(
         &mut self,
-        now: Time,
-        wall: UnixMillis,
+        (now, wall): super::Moment,
         from: NodeId,
         mut want: Vec<(ElementId, Hlc)>,
+        insists: bool,
         out: &mut Vec<Output>,
     ) {
         let held_back: BTreeSet<Hlc> =
             self.held_back.values().map(|held| held.version.at).collect();
         let room_ahead = self.held_back.len() < super::MAX_HELD_BACK;
         want.retain(|(id, at)| {
-            let asked = self.wanted.get(id);
-            let asked = asked.is_some_and(|(asked, until)| asked >= at && now < *until);
+            let asked = self.wanted.get(id).filter(|(.., peer)| !insists || *peer == from);
+            let asked = asked.is_some_and(|(asked, until, _)| asked >= at && now < *until);
             let current = self.set.ranges.get(id).map(|ours| ours.record.version.at);
             let is_near = self.check_reading(wall, *at, current, None).is_ok();
             !asked && (is_near || (room_ahead && !held_back.contains(at)))
         });
-        want.truncate(MAX_WANTED.saturating_sub(self.wanted.len()));
+        let room = MAX_WANTED.saturating_sub(self.wanted.len());
+        if !insists {
+            want.truncate(room);
+        }
         let until = now.plus(self.round_trips.timeout(from, RECORD_REQUEST_TIMEOUT));
-        for (id, at) in &want {
-            self.wanted.insert(*id, (*at, until));
+        for (id, at) in want.iter().take(room) {
+            self.wanted.insert(*id, (*at, until, from));
         }
         let ids = want.into_iter().map(|(id, _)| id);
-        for ids in self.batches(ids, |_| 16) {
-            out.push(Output::Send { to: from, message: RecordMessage::Want(ids) });
+        for ids in self.batches(ids, |_| LINE_BYTES) {
+            out.push(Output::Send { to: from, message: self.request(from, ids) });
         }
     }
 

@@ -6,6 +6,7 @@ mod heal;
 mod history;
 mod leaves;
 mod neighbours;
+mod patches;
 mod rights;
 mod site_wait;
 
