@@ -46,6 +46,12 @@ impl Database {
         index
     }
 
+    /// Takes the data of `earlier`, and keeps its backups.
+    pub(crate) fn return_to(&mut self, earlier: &Self) {
+        self.forget_statements();
+        Backup::new(&earlier.connection, &mut self.connection).unwrap().step(-1).unwrap();
+    }
+
     /// Runs a statement. Only a missing table may fail it.
     pub(crate) fn run(&self, statement: &SqlStatement) -> Result<SqlReply, SqlError> {
         let mut prepared = match self.connection.prepare_cached(&statement.text) {

@@ -5,7 +5,7 @@
 //! their own time, so any step can fall between them. Then the faults end, and the [`oracles`] look for each message.
 //!
 //! Some seeds publish outside transactions instead, into the log on one node ([`on_node`]). Each seed runs by line, across an
-//! [`air_gap`], and with two groups on one inbox.
+//! [`air_gap`], with two groups on one inbox, and with [`power_cuts`].
 //!
 //! It is a program of its own, so that it can be changed without compiling the simulator.
 
@@ -21,6 +21,7 @@ mod messages;
 mod network;
 mod on_node;
 mod oracles;
+mod power_cuts;
 mod receiver;
 mod sender;
 mod steps;
@@ -77,6 +78,7 @@ enum Mutant {
     Polls,
     NeverPrunes,
     NeverAnswers,
+    SendsBeforeSync,
 }
 
 /// The run of one seed.
@@ -85,6 +87,8 @@ struct Run {
     mutant: Option<Mutant>,
     /// A step, and the one that takes its place. A new weight would change the schedule of every seed that has found a fault.
     substitute: Option<(Step, Step)>,
+    /// Whether the shop's commits are visible before they are durable, and its nodes lose power.
+    shares_syncs: bool,
     elapsed: Duration,
     /// The probability that an operation fails.
     fault_rate: f64,
@@ -115,6 +119,7 @@ impl Run {
         Self {
             mutant,
             substitute: None,
+            shares_syncs: false,
             elapsed: Duration::ZERO,
             fault_rate: [0.0, 0.03, 0.15][rng.random_range(0..3)],
             pace: [0.3, 0.6, 0.9][rng.random_range(0..3)],
@@ -153,6 +158,10 @@ impl Run {
         run.plan.division = Some([0; 3]);
         run.declared = run.plan.declare();
         run
+    }
+
+    fn with_power_cuts(seed: u64, mutant: Option<Mutant>) -> Self {
+        Self { shares_syncs: true, ..Self::new(seed, mutant) }
     }
 
     fn run(mut self) -> Self {
@@ -231,6 +240,11 @@ fn each_committed_message_is_handled_once_or_listed_when_a_ship_ends_a_wait() {
     check_seeds(new, &[1373, 3085]);
 }
 
+#[test]
+fn no_message_is_handled_that_a_power_cut_takes_back() {
+    check_seeds(Run::with_power_cuts, &[]);
+}
+
 fn check_seeds(new: fn(u64, Option<Mutant>) -> Run, regressions: &[u64]) {
     let failed = |seed| Some((seed, new(seed, None).run().violation?));
     let is_sample = std::env::var_os("WATTLE_MODEL_SEEDS").is_none();
@@ -258,9 +272,15 @@ fn each_oracle_catches_its_mutant() {
         (Mutant::Polls, Oracle::Quiet, 1),
         (Mutant::NeverPrunes, Oracle::Bounded, 1),
         (Mutant::NeverAnswers, Oracle::Accounted, 1),
+        (Mutant::SendsBeforeSync, Oracle::Durable, 1),
+        (Mutant::SendsBeforeSync, Oracle::Durable, ON_NODE.start),
     ];
     for (mutant, oracle, first) in known {
-        let new = if mutant == Mutant::NeverAnswers { Run::across_air_gap } else { Run::new };
+        let new = match mutant {
+            Mutant::NeverAnswers => Run::across_air_gap,
+            Mutant::SendsBeforeSync => Run::with_power_cuts,
+            _ => Run::new,
+        };
         let is_caught = |seed: &u64| {
             let violation = new(*seed, Some(mutant)).run().violation;
             violation.is_some_and(|found| found.oracle == oracle)

@@ -22,6 +22,8 @@ pub(crate) struct Message {
     pub(crate) seen: Vec<UnixMillis>,
     /// Whether a restore has taken back its transaction.
     pub(crate) is_undone: bool,
+    /// Whether a power cut has taken it back before its sync.
+    pub(crate) was_never_durable: bool,
     /// Whether its node has been restored from a backup that has it.
     pub(crate) is_from_backup: bool,
     /// Whether it is in no log, because it was published on a node while another one ran 0.3.

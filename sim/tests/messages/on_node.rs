@@ -14,7 +14,7 @@ use crate::app::{Reader, SUBJECTS, Takes, WEEK};
 use crate::disk::Disk;
 use crate::messages::Message;
 use crate::oracles::Oracle;
-use crate::{ON_NODE, Run};
+use crate::{Mutant, ON_NODE, Run};
 
 pub(crate) struct OnNode {
     /// The writes of new messages that are under way.
@@ -44,9 +44,16 @@ impl OnNode {
         }
     }
 
-    pub(crate) fn crash(&mut self) {
-        self.writes.clear();
+    /// Returns the messages whose writes are lost.
+    pub(crate) fn crash(&mut self) -> Vec<usize> {
         self.accepted.clear();
+        let lost = self.writes.drain(..).filter(|write| write.is_stored.is_none());
+        lost.map(|write| write.number).collect()
+    }
+
+    pub(crate) fn unsynced_body(&self, sequence: u64) -> Option<&Vec<u8>> {
+        let mut unsynced = self.writes.iter().filter(|write| write.is_stored.is_none());
+        unsynced.find(|write| write.copy.sequence == sequence).map(|write| &write.copy.body)
     }
 
     pub(crate) fn back_up(&mut self, disk: &Disk) {
@@ -92,6 +99,9 @@ impl Run {
         if row.is_some() || !groups.is_empty() {
             let copy = CopiedMessage { sequence, subject, body, taken, through, groups };
             node.writes.push(Write { number, copy, row, is_stored: None });
+            if self.is(Mutant::SendsBeforeSync) {
+                self.tell_outbox(|outbox| outbox.written(sequence, true));
+            }
         }
         self.check_limit();
     }
@@ -101,7 +111,9 @@ impl Run {
         let Some(node) = &mut self.on_node else { return false };
         let mut writes = std::mem::take(&mut node.writes);
         writes.shuffle(&mut self.rng);
-        writes.retain_mut(|write| !self.advances() || self.advance_write(write));
+        // A sync that takes longer than a delivery shows whether that waits for it.
+        let is_syncing = self.shares_syncs && self.pace < 1.0 && self.rng.random_bool(0.8);
+        writes.retain_mut(|write| is_syncing || !self.advances() || self.advance_write(write));
 
         let is_busy = !writes.is_empty();
         self.on_node.as_mut().unwrap().writes = writes;

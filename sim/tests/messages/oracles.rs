@@ -42,6 +42,8 @@ pub(crate) enum Oracle {
     Quiet,
     /// The log's tables stay within their bounds, and are empty in the end.
     Bounded,
+    /// No reader handles a message that a power cut takes back.
+    Durable,
 }
 
 #[derive(Debug)]
@@ -115,7 +117,7 @@ impl Run {
             let fate = &mut self.messages[number].fates[reader as usize];
             fate.handled_by = Some(group.clone());
             fate.was_overdue = was_overdue;
-            return;
+            return self.check_durable(number);
         }
 
         let state = format!("{message:?}");

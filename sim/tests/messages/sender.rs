@@ -19,11 +19,13 @@ use crate::database::Database;
 use crate::disk::Disk;
 use crate::network::{Flight, RECEIVER, Stage, View};
 use crate::on_node::OnNode;
+use crate::power_cuts::Unsynced;
 use crate::{Mutant, Run};
 
 /// The replicated database with the log.
 pub(crate) struct Shop {
     pub(crate) database: Database,
+    pub(crate) unsynced: Option<Unsynced>,
     /// The processes that publish into it.
     pub(crate) writers: [OutboxWriter; 2],
     /// The messages that its tables list as unclaimed.
@@ -61,6 +63,7 @@ impl Shop {
     pub(crate) fn new() -> Self {
         Self {
             database: Database::new("CREATE TABLE sold (number integer NOT NULL)"),
+            unsynced: None,
             writers: [0, 1].map(OutboxWriter::new),
             unclaimed: BTreeSet::new(),
             has_ended_wait: false,
@@ -147,7 +150,8 @@ impl Run {
             flight.sender.take_if(|sender| *sender == index);
         }
         if index == self.leader {
-            self.on_node.iter_mut().for_each(OnNode::crash);
+            let unwritten = self.on_node.as_mut().map(OnNode::crash).unwrap_or_default();
+            unwritten.into_iter().for_each(|number| self.lose(number));
             self.open_log();
         }
     }
@@ -297,6 +301,7 @@ impl Run {
         database.execute("BEGIN");
         let replies: Result<Vec<_>, _> = task.all.iter().map(|it| database.run(it)).collect();
         database.end(replies.is_ok());
+        self.await_sync();
         if task.is_transaction {
             let values = task.all.iter().flat_map(|statement| statement.parameters.first());
             self.note(format!("the log writes {:?}", Vec::from_iter(values)).replace("\\", ""));
@@ -362,7 +367,10 @@ impl Run {
                 sender.outbox.bodies_read(query, Err(error))
             }
             Bodies::OnDisk(stored) => {
-                let copies = stored.iter().map_while(|it| sender.disk.bodies.get(it));
+                // A read also finds what the disk has not synced yet.
+                let unsynced = |sequence| self.on_node.as_ref()?.unsynced_body(sequence);
+                let copies =
+                    stored.iter().map_while(|it| sender.disk.bodies.get(it).or(unsynced(*it)));
                 let bodies: Vec<Vec<u8>> = copies.cloned().collect();
                 let stopped = Some(DeliveryStop::Failed("its body is not on the disk".into()));
                 if bodies.is_empty() {

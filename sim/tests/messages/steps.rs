@@ -51,6 +51,7 @@ pub(crate) enum Step {
     Upgrade,
     AddOlderNode,
     Carry,
+    CutPower,
 }
 
 /// Each step with its weight, and the share of the runs that have it. Faults that are always together can hide each other.
@@ -88,6 +89,7 @@ impl Run {
         let mut steps = WEIGHTS.to_vec();
         steps.retain(|(.., share)| self.rng.random_bool(*share));
         steps.extend(self.air_gap.is_some().then_some((Step::Carry, 25, 1.0)));
+        steps.extend(self.shares_syncs.then_some((Step::CutPower, 15, 1.0)));
         for _ in 0..STEPS {
             let (step, ..) =
                 *steps.choose_weighted(&mut self.rng, |(_, weight, _)| *weight).unwrap();
@@ -112,6 +114,10 @@ impl Run {
         let reader = *Reader::ALL.choose(&mut self.rng).unwrap();
         let reader = if self.rng.random_bool(0.6) { self.plan.changing } else { reader };
         let sender = self.rng.random_range(0..2);
+        // Any other step takes longer than a sync.
+        if !matches!(step, Step::Sell | Step::SellMany | Step::SellPoison | Step::CutPower) {
+            self.shop.unsynced = None;
+        }
         match step {
             Step::RollBack | Step::RestartTill | Step::Reload if self.on_node.is_some() => {}
             Step::RestartSender | Step::ChangeLeader | Step::LeadBriefly
@@ -178,6 +184,7 @@ impl Run {
                 let legs = self.rng.random_range(1..=5);
                 self.carry(legs);
             }
+            Step::CutPower => self.cut_power(),
             Step::Upgrade => self.set_older(None),
             Step::AddOlderNode => self.set_older(self.older.or(Some(OlderNode::Bystander))),
         }
@@ -199,6 +206,7 @@ impl Run {
 
         let writer = *[0, 1].choose(&mut self.rng).unwrap();
         let first = self.messages.len();
+        self.defer_sync();
         self.shop.database.execute("BEGIN");
         for number in first..first + self.rng.random_range(count) {
             let message = self.draw_message(failures);
