@@ -202,6 +202,8 @@ pub(crate) enum Wake {
     Shutdown,
     Serve(u64),
     Handle(u64),
+    /// A delivery that has waited gets its turn.
+    Turn(u64),
     Settle,
     Guest(u64),
     Store(u64),
@@ -395,6 +397,7 @@ impl Machine {
             Wake::Shutdown => self.step_shutdown(cx),
             Wake::Serve(id) => self.executed(id, cx),
             Wake::Handle(id) => self.handle_next(id, cx),
+            Wake::Turn(id) => self.begin_turn(id, cx),
             Wake::Settle => self.settle_again(cx),
             Wake::Guest(id) => self.guest_due(id, cx),
             Wake::Store(id) => self.resume_store(id, false, cx),

@@ -19,6 +19,8 @@
 //! only after the first has been unreachable, or has kept responding that the component does not
 //! run there, for [`Config::move_after`]. That message may then be handled twice.
 //!
+//! A subscriber that can't keep up takes the sites in [`Turns`].
+//!
 //! A per-site subscriber has one queue for each site ([`MessageRouter`]). All queues share one
 //! copy of a message.
 //!
@@ -49,6 +51,7 @@ mod parked;
 mod provenance;
 mod queue;
 mod reach;
+mod referral;
 mod refused;
 pub mod request;
 mod router;
@@ -59,6 +62,7 @@ mod status;
 mod stranded;
 mod subscriptions;
 mod transactional;
+mod turns;
 mod unfit;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +109,7 @@ pub use self::provenance::{
 };
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
+pub use self::referral::inbox_to_refer_to;
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
 pub use self::router::{MessageRouter, MissingSubscriber, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;
@@ -115,6 +120,7 @@ pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
 pub use self::stranded::{grant_warning, receiver_warnings};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 pub use self::transactional::OutboxWriter;
+pub use self::turns::{Turn, TurnRequest, Turns};
 pub use self::unfit::{MAX_DELIVERED_BODY, Unfit};
 use super::time::Time;
 

@@ -30,14 +30,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::message::{Group, MAX_BODY, MessageId};
 use wattle_mesh_core::outbox::{
     Accepted, AgeClock, CONTRACT, Config, Full, GroupStatus, Inbox, MessageCall, NewMessage,
     OriginRefusal, Outbox, OutboxTime, ParkedMessage, PublishedFrom, SitePublishError,
-    StoredMessage, Subscriptions, call_header,
+    StoredMessage, Subscriptions, Turns, call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -85,6 +85,7 @@ struct Inner {
     noted: Mutex<OutboxTime>,
     outbox: Mutex<(Outbox, SmallRng)>,
     inbox: Mutex<Inbox>,
+    turns: Mutex<Turns<oneshot::Sender<()>>>,
     /// Keeps an older list of the messages that were given up from overwriting a newer one.
     stream_writes: tokio::sync::Mutex<()>,
     /// The cached subscriptions, with the records they were built from. Weak, so that the records
@@ -183,6 +184,7 @@ impl Messenger {
             noted: Mutex::default(),
             outbox: Mutex::new((outbox, SmallRng::from_os_rng())),
             inbox: Mutex::new(inbox),
+            turns: Mutex::default(),
             stream_writes: tokio::sync::Mutex::default(),
             subscriptions: RwLock::new((Arc::downgrade(&records), Arc::new(subscriptions))),
             sites: SiteTracker::load(stored.sites.as_deref()),

@@ -9,7 +9,7 @@ use wattle_contracts::id::{CellName, ComponentId, MeshId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, Envelope, MessageId, Stamp};
 use wattle_mesh_core::outbox::{
     Conditions, Handling, Inbox, MessagePeer, Next, OriginCheck, OriginRefusal, Provenance,
-    SendOutcome, Sending, check_delivery, inbox_entry, is_from_publisher,
+    SendOutcome, Sending, Turn, TurnRequest, Turns, check_delivery, inbox_entry, is_from_publisher,
 };
 use wattle_mesh_core::rights::Rights;
 
@@ -26,6 +26,7 @@ use crate::wasm::{Message, MessageBatch};
 #[derive(Debug)]
 pub(super) struct Receiving {
     inbox: Inbox,
+    turns: Turns<u64>,
     next: u64,
     deliveries: BTreeMap<u64, ActiveDelivery>,
 }
@@ -36,6 +37,8 @@ struct ActiveDelivery {
     component: ComponentId,
     answers: Whom,
     handling: Handling,
+    /// The turn that it has, or waits for.
+    turn: Option<TurnRequest>,
     /// The origin of each message, by sequence.
     origins: BTreeMap<u64, Provenance>,
     /// The event for each message that is a row of a log, once it is acknowledged.
@@ -65,7 +68,7 @@ impl Receiving {
             runs.iter()
                 .for_each(|(first, last)| inbox.load_run(group.clone(), *publisher, *first, *last));
         }
-        Self { inbox, next: 0, deliveries: BTreeMap::new() }
+        Self { inbox, turns: Turns::default(), next: 0, deliveries: BTreeMap::new() }
     }
 
     /// Whether no delivery is being handled.
@@ -159,14 +162,30 @@ impl Machine {
         };
 
         let rows = delivery.messages.iter().map(|(_, body)| row_event(&delivery, body)).collect();
+        let turn = TurnRequest::of(&self.desired, &component, &delivery, &origins);
         let handling = match Handling::begin(cx.now, delivery, &mut self.receiving.inbox) {
             Ok(handling) => handling,
             Err(refused) => return self.reply(answers, refused.into(), cx),
         };
         self.receiving.next += 1;
         let id = self.receiving.next;
-        let active = ActiveDelivery { component, answers, handling, origins, rows, batch: None };
+        let entered = turn.as_ref().map(|request| self.receiving.turns.enter(request, id));
+        if let Some(Err(refused)) = entered {
+            handling.end(&mut self.receiving.inbox);
+            return self.reply(answers, refused.into(), cx);
+        }
+
+        let active =
+            ActiveDelivery { component, answers, handling, turn, origins, rows, batch: None };
         self.receiving.deliveries.insert(id, active);
+        if entered != Some(Ok(Turn::Later)) {
+            self.begin_next(id, cx);
+        }
+    }
+
+    pub(super) fn begin_turn(&mut self, id: u64, cx: &mut Cx<'_>) {
+        let Some(one) = self.receiving.deliveries.get_mut(&id) else { return };
+        one.handling.turn_begun(cx.now);
         self.begin_next(id, cx);
     }
 
@@ -180,13 +199,17 @@ impl Machine {
             is_awaited: !matches!(one.answers, Whom::Nobody),
             is_available: self.takes_messages(&component) && !self.is_stopping(),
         };
-        let Receiving { inbox, deliveries, .. } = &mut self.receiving;
+        let Receiving { inbox, turns, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };
         let (message, body) = loop {
             match one.handling.next(cx.now, forgotten.as_ref().unwrap_or(&*inbox), conditions) {
                 Next::Handle(message, body) => break (message, body),
                 Next::Repeated => {}
-                Next::End => return self.end_if_done(id, cx),
+                Next::End => {
+                    let begun = one.turn.take().map(|request| turns.leave(&request));
+                    begun.into_iter().flatten().for_each(|next| cx.wake(cx.now, Wake::Turn(next)));
+                    return self.end_if_done(id, cx);
+                }
             }
         };
         let handling = &one.handling;

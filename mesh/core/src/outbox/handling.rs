@@ -133,6 +133,11 @@ impl Handling {
         })
     }
 
+    /// Records that the delivery has got its turn after a wait, which does not count against its time slice.
+    pub fn turn_begun(&mut self, now: Time) {
+        self.begun = now;
+    }
+
     /// The receiving group.
     pub fn group(&self) -> &Group {
         &self.group

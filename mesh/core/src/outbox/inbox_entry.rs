@@ -112,7 +112,7 @@ fn declares(desired: &DesiredState, group: &Group) -> bool {
 }
 
 /// The store that is the inbox of `group` on this node.
-fn inbox_of(
+pub(super) fn inbox_of(
     desired: &DesiredState,
     component: &ComponentId,
     group: &Group,

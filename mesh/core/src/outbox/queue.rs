@@ -60,7 +60,13 @@ pub(super) struct Queue {
     retries: Retries,
     /// The node to which the messages go.
     node: Option<NodeId>,
-    /// The time since which that node has been unreachable while messages are in doubt.
+    /// The node to which the last receiver has [referred](super::referral).
+    referral: Option<NodeId>,
+    /// The time until which no delivery begins, so that those in flight end and the queue can follow the referral.
+    drains_until: Option<Time>,
+    /// The time before which referrals are ignored.
+    refers_from: Time,
+    /// The time since which the messages' node has been unreachable while messages are in doubt.
     away: Option<Time>,
     /// The time since which that node has kept responding that the component does not run there.
     refused: Option<Time>,
@@ -120,6 +126,10 @@ impl Queue {
         if self.node.is_some() {
             self.doubt = self.entries.keys().take(window).collect();
         }
+    }
+
+    pub(super) fn refer(&mut self, node: NodeId) {
+        self.referral = Some(node);
     }
 
     pub(super) fn push(&mut self, sequence: u64, subject: &Subject, size: usize, on_disk: bool) {

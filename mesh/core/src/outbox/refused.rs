@@ -13,6 +13,9 @@ pub enum Refused {
     /// An earlier delivery of the same publisher, group and subject is still being handled.
     #[error("an earlier delivery is still being handled")]
     Running,
+    /// Too many deliveries wait for their turn, among them one of the same site.
+    #[error("the subscriber is busy, and other messages of this site are waiting for it")]
+    Crowded,
     /// The publisher is further ahead of its oldest message than it may be.
     #[error("too many messages were handled ahead of an older one")]
     TooFarAhead,

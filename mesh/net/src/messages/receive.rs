@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{
-    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, MessageId, Receipt,
+    BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Group, MessageId, Receipt,
 };
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Arrival, Conditions, Handling, Inbox, Next, OriginRefusal, Pass, Provenance, check_delivery,
+    Arrival, Conditions, Handling, Inbox, Next, OriginRefusal, Pass, Provenance, Refused, Turn,
+    TurnRequest, Turns, WRAPPED_DELIVERY_FUNCTION, check_delivery, inbox_to_refer_to,
     is_from_publisher, is_passed_on,
 };
 
@@ -44,6 +46,20 @@ impl Drop for ActiveHandling<'_> {
     }
 }
 
+/// The turn of a delivery. Dropping it passes it on.
+struct ActiveTurn<'a> {
+    messenger: &'a Messenger,
+    request: TurnRequest,
+}
+
+impl Drop for ActiveTurn<'_> {
+    fn drop(&mut self) {
+        let begun = self.messenger.turns().leave(&self.request);
+        // Nothing cancels the task of a delivery, so each still waits.
+        begun.into_iter().for_each(|waiter| _ = waiter.send(()));
+    }
+}
+
 impl Messenger {
     pub(super) async fn serve_delivery(
         &self,
@@ -58,12 +74,31 @@ impl Messenger {
             return Err(self.refuse_forged(from, delivery.publisher));
         }
         let signed = delivery.proof;
+        let group = delivery.group.clone();
         let reply = self.reply_to(header, delivery, pass).await?;
+        // An earlier version refuses bytes after a receipt, and does not use this function.
+        let referral = self.referral(&header.route.target, &group, &reply);
+        let referral = referral.filter(|_| header.route.function == WRAPPED_DELIVERY_FUNCTION);
         let receipt = match signed.filter(|_| is_passed_on(header)) {
             Some(signed) => Receipt::signed(reply, self.inner.mesh.key(), &signed),
             None => Ok(Receipt { reply, proof: None }),
         };
-        receipt.and_then(|receipt| wire::encode(&receipt)).map(Bytes::from).map_err(malformed)
+        let encoded = receipt.and_then(|receipt| match referral {
+            Some(node) => wire::encode(&(receipt, node)),
+            None => wire::encode(&receipt),
+        });
+        encoded.map(Bytes::from).map_err(malformed)
+    }
+
+    /// The node to which the sender should send its backlog after `reply`.
+    pub(super) fn referral(
+        &self,
+        component: &ComponentId,
+        group: &Group,
+        reply: &DeliveryReply,
+    ) -> Option<NodeId> {
+        let handler = &self.inner.handler;
+        handler.serving_node(&inbox_to_refer_to(&handler.desired(), component, group, reply)?)
     }
 
     async fn reply_to(
@@ -136,12 +171,21 @@ impl Messenger {
         abandoned: &AtomicBool,
     ) -> DeliveryReply {
         let _active = self.inner.deliveries.enter();
+        let request = TurnRequest::of(&self.inner.handler.desired(), component, &delivery, origins);
         let begun = Handling::begin(self.now(), delivery, &mut self.inbox());
         let mut active = match begun {
             Ok(handling) => ActiveHandling { messenger: self, handling },
             Err(refused) => return refused.into(),
         };
         let handling = &mut active.handling;
+
+        // Only now, so that a repeated delivery is refused instead of waiting beside the first.
+        let turn = match self.wait_for_turn(request).await {
+            Ok(turn) => turn,
+            Err(refused) => return refused.into(),
+        };
+        handling.turn_begun(self.now());
+
         let mut writes: JoinSet<Result<(), StoreError>> = JoinSet::new();
         loop {
             let conditions = Conditions {
@@ -183,6 +227,9 @@ impl Messenger {
             // Start the write now and await it later, so that the next message does not wait for the disk.
             writes.spawn(async move { store.handled(&group, remembered).await });
         }
+        // The next delivery need not wait for the disk.
+        drop(turn);
+
         for written in writes.join_all().await {
             handling.written(written);
         }
@@ -190,6 +237,23 @@ impl Messenger {
             tracing::warn!(group = %handling.group(), why, "messages are not acknowledged");
         }
         handling.reply()
+    }
+
+    async fn wait_for_turn(
+        &self,
+        request: Option<TurnRequest>,
+    ) -> Result<Option<ActiveTurn<'_>>, Refused> {
+        let Some(request) = request else { return Ok(None) };
+        let (waiter, begun) = oneshot::channel();
+        let turn = self.turns().enter(&request, waiter)?;
+        if turn == Turn::Later {
+            _ = begun.await;
+        }
+        Ok(Some(ActiveTurn { messenger: self, request }))
+    }
+
+    fn turns(&self) -> MutexGuard<'_, Turns<oneshot::Sender<()>>> {
+        self.inner.turns.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn inbox(&self) -> MutexGuard<'_, Inbox> {

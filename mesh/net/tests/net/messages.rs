@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::poll;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, poll};
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Relay, Source};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
@@ -170,6 +171,39 @@ async fn messages_relayed_by_a_common_neighbour_are_signed_and_accepted() {
     eventually("all is acknowledged", || sender.counts().acknowledged == 20).await;
     assert_eq!((post.counts().forged, post.counts().handled), (0, 20));
     assert!(middle.metrics().calls_relayed > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deliveries_beyond_the_concurrency_of_a_subscriber_wait_for_their_turn() {
+    let world = World::new();
+    let desk = Arc::<Desk>::default();
+    let receiver = Mesh::start(world.config(2), Arc::<Disk>::default(), desk.clone()).await;
+    let receiver = receiver.unwrap();
+    let publisher = start(world.joining(1, &receiver)).await;
+    all_connected(&[&receiver, &publisher]).await;
+    subscribe(&receiver).await;
+    let clerk = Clerk::new(true);
+    clerk.may_end.send_replace(false);
+    desk.messenger.set(messenger(&receiver, &Arc::default(), &clerk)).unwrap();
+
+    // Each is sent twice. The refusal of one shows that the other has arrived.
+    let of_own_subject = |number| Delivery {
+        subject: format!("s{number}").parse().unwrap(),
+        ..delivery(publisher.node_id(), number)
+    };
+    let all: Vec<Delivery> = (1..=270).map(of_own_subject).collect();
+    let twice = all.iter().chain(&all).map(|one| deliver(&publisher, &receiver, None, one));
+    let mut replies: FuturesUnordered<_> = twice.collect();
+    for _ in &all {
+        let stopped = replies.next().await.unwrap().unwrap().reply.stopped;
+        assert!(format!("{stopped:?}").contains("an earlier delivery"), "{stopped:?}");
+    }
+    let begun = *clerk.begun.subscribe().wait_for(|count| *count >= 256).await.unwrap();
+    assert_eq!(begun, 256);
+
+    clerk.may_end.send_replace(true);
+    let handled: Vec<u32> = replies.map(|receipt| receipt.unwrap().reply.handled).collect().await;
+    assert_eq!(handled, [1; 270]);
 }
 
 /// A member delivers durable and live messages that nobody has subscribed to.

@@ -1,11 +1,19 @@
 //! Chooses a group's next messages and their destination.
 
+use std::time::Duration;
+
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{Envelope, Group};
 
 use super::{LaneState, Queue, State};
 use crate::outbox::{Action, Config, Reach, Sending};
 use crate::time::Time;
+
+/// The longest time for which the subjects wait for a slow one, in order to follow a referral.
+const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
+
+/// The time for which a queue ignores referrals after that has run out, or after it has left a stuck node.
+const REFERRAL_PAUSE: Duration = Duration::from_secs(600);
 
 impl Queue {
     /// Sends the messages that are ready.
@@ -140,6 +148,9 @@ impl Queue {
         config: &Config,
         reach: &impl Reach,
     ) -> Option<NodeId> {
+        if self.is_draining(now, group, reach) {
+            return None;
+        }
         if let Some(node) = self.node
             && !self.doubt.is_empty()
         {
@@ -166,17 +177,43 @@ impl Queue {
             self.refused = None;
             // Another replica may reach the dependency that this one lacks.
             let is_stuck = self.stalled_since.is_some_and(|at| now.since(at) >= config.move_after);
-            if is_stuck && self.busy == 0 && self.doubt.is_empty() {
+            if self.busy > 0 || !self.doubt.is_empty() {
+                return self.node;
+            }
+            let referral = self.referral.take();
+            self.drains_until = None;
+            if is_stuck {
                 let next = serving.iter().copied().min_by_key(|other| (*other <= node, *other));
                 (self.node, self.away, self.stalled_since) = (next, None, None);
+                self.refers_from = now.plus(REFERRAL_PAUSE);
+            } else if referral.is_some() {
+                (self.node, self.away) = (referral, None);
             }
             return self.node;
         }
         // Deliveries in flight must finish before anything goes to another node.
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
-        (self.node, self.away, self.refused) = (Some(best), None, None);
+        (self.node, self.away, self.refused, self.referral) = (Some(best), None, None, None);
         self.doubt.clear();
         Some(best)
+    }
+
+    /// Whether deliveries in flight keep the queue from following its referral. Forgets one that it should not follow.
+    fn is_draining(&mut self, now: Time, group: &Group, reach: &impl Reach) -> bool {
+        let is_usable =
+            |node: &NodeId| now >= self.refers_from && reach.serving(group).contains(node);
+        self.referral = self.referral.filter(is_usable);
+        if self.referral.is_none() {
+            self.drains_until = None;
+            return false;
+        }
+
+        if now >= *self.drains_until.get_or_insert(now.plus(MAX_DRAIN_TIME)) && self.busy > 0 {
+            (self.referral, self.drains_until) = (None, None);
+            self.refers_from = now.plus(REFERRAL_PAUSE);
+            return false;
+        }
+        self.busy > 0
     }
 
     fn wake_lanes(&mut self, now: Time) {
@@ -200,7 +237,10 @@ impl Queue {
         let moves = |since: Option<Time>| Some(since.filter(|_| sends)?.plus(config.move_after));
         let (away, refused) = (moves(self.away), moves(self.refused));
         let held = Some(self.held_until).filter(|_| sends);
-        let all = [later, away, refused, held].into_iter().flatten().filter(|at| *at > now);
+        let all = [later, away, refused, held, self.drains_until]
+            .into_iter()
+            .flatten()
+            .filter(|at| *at > now);
         all.min()
     }
 }
