@@ -151,6 +151,8 @@ struct SimulatedNode {
     bytes: u64,
     /// The bytes that were sent to it.
     bytes_received: u64,
+    /// Number of inputs that its machine has handled.
+    steps: u64,
 }
 
 /// A scheduled event.
@@ -247,6 +249,7 @@ impl SimulatedMesh {
                 life: 0,
                 bytes: 0,
                 bytes_received: 0,
+                steps: 0,
             }
         };
         let quic = (settings.fidelity == Fidelity::Quic)
@@ -450,6 +453,7 @@ impl SimulatedMesh {
         let Self { nodes, rng, now, effects, .. } = self;
         let Some(node) = nodes.get_mut(number) else { return false };
         let Some(machine) = node.machine.as_mut() else { return false };
+        node.steps += 1;
         let mut out = std::mem::take(effects);
         let (local, wall) = (node.clocks.local(*now), node.clocks.wall(*now));
         act(

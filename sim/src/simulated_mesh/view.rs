@@ -58,6 +58,11 @@ impl SimulatedMesh {
         self.nodes.get(number).map_or(0, |node| node.bytes_received)
     }
 
+    /// Number of inputs that a node has handled so far: packets, timers, and the ends of writes and handlers.
+    pub fn steps_of(&self, number: usize) -> u64 {
+        self.nodes.get(number).map_or(0, |node| node.steps)
+    }
+
     /// Takes the events since the last call.
     pub fn take_seen(&mut self) -> Vec<TimedEvent> {
         std::mem::take(&mut self.seen)

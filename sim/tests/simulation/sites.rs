@@ -1,5 +1,7 @@
 //! Meshes of many sites: the cost of a till, and the roles of the cells.
 
+mod rush;
+
 use wattle_contracts::record::{App, RecordBody, RecordKey};
 use wattle_mesh_core::records::{FOREIGN_REPORT_LIFETIME, RecordScope};
 use wattle_sim::simulated_mesh::nodes::NodeSet;
