@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use wattle_node_local::data_dir::open_private;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::log::{FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
+use super::log::{FRAME_BYTES, FRAME_HEADER_BYTES, position};
 use super::sync_mark;
 
 /// Wattle's databases have SQLite's default page size. Pages of another size get no checksums.
@@ -219,10 +219,4 @@ impl LogChecksums {
             *entry = checksum.and_then(NonZeroU64::new);
         }
     }
-}
-
-/// The frame at an offset of the log, and the offset within it.
-fn position(offset: u64) -> Option<(usize, usize)> {
-    let offset = usize::try_from(offset).ok()?.checked_sub(LOG_HEADER_BYTES)?;
-    Some((offset / FRAME_BYTES, offset % FRAME_BYTES))
 }

@@ -29,7 +29,7 @@ pub(super) struct LogScan {
 impl LogPosition {
     /// The end of the commit whose last frame has this `header`, at `offset`. `None` for any other write.
     pub(super) fn of_commit(offset: u64, header: &[u8]) -> Option<Self> {
-        let within = offset.checked_sub(LOG_HEADER_BYTES as u64)? % FRAME_BYTES as u64;
+        let (_, within) = position(offset)?;
         let [_, size_after_commit, salt @ ..] = words::<4>(header);
         let is_commit = within == 0 && header.len() == FRAME_HEADER_BYTES && size_after_commit != 0;
         is_commit.then_some(Self { salt, end: offset + FRAME_BYTES as u64 })
@@ -88,6 +88,12 @@ impl LogScan {
             .is_some_and(|(valid, synced)| valid.salt != synced.salt || valid.end >= synced.end);
         self.later_commits < 2 || reaches_mark
     }
+}
+
+/// The frame at an offset of the log, and the offset within it.
+pub(super) fn position(offset: u64) -> Option<(usize, usize)> {
+    let offset = usize::try_from(offset).ok()?.checked_sub(LOG_HEADER_BYTES)?;
+    Some((offset / FRAME_BYTES, offset % FRAME_BYTES))
 }
 
 /// `false` at the end of the file.
