@@ -1,4 +1,5 @@
-//! The service of the leader. It reads the applied data, and replies to a write once that is applied.
+//! The service of the leader. It replies to a write of objects once that is committed, and a later read waits until it is
+//! applied. A change of a whole container is applied before its reply.
 //!
 //! An upload locks its object only for its last part. If another write has changed the object since the first part, the
 //! upload proposes all parts again, this time with the lock.
@@ -9,7 +10,7 @@ use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, oneshot};
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_node_storage::state::Reserve;
 use wattle_runtime::BlobData;
@@ -68,16 +69,26 @@ impl Leader {
     async fn mutate(&self, container: &str, mutation: Mutation) -> Result<(), BackendError> {
         let pass = self.0.log.tenure.hold().map_err(|_| moved())?;
         let (shared, container) = (Arc::clone(&self.0), container.to_owned());
-        joined(tokio::spawn(async move {
+        let (acknowledge, acknowledged) = oneshot::channel();
+        let task = tokio::spawn(async move {
             let _pass = pass;
-            shared.mutate(&container, mutation).await
-        }))
-        .await
+            shared.mutate(&container, mutation, acknowledge).await
+        });
+        match acknowledged.await {
+            Ok(()) => Ok(()),
+            Err(_) => joined(task).await,
+        }
     }
 }
 
 impl Shared {
-    async fn mutate(&self, container: &str, mutation: Mutation) -> Result<(), BackendError> {
+    /// Returns once `mutation` is applied. It may `acknowledge` it earlier.
+    async fn mutate(
+        &self,
+        container: &str,
+        mutation: Mutation,
+        acknowledge: oneshot::Sender<()>,
+    ) -> Result<(), BackendError> {
         let objects: BTreeSet<&String> = match &mutation {
             Mutation::Delete(objects) => objects.iter().collect(),
             Mutation::Put(upload) => [&upload.object].into(),
@@ -85,7 +96,8 @@ impl Shared {
         };
         let (whole, mut shared, mut exclusive) =
             (self.lock(container, None), Vec::new(), Vec::new());
-        if objects.is_empty() {
+        let is_of_container = objects.is_empty();
+        if is_of_container {
             exclusive.push(whole.write_owned().await);
         } else {
             shared.push(whole.read_owned().await);
@@ -123,7 +135,11 @@ impl Shared {
             (Mutation::Put(upload), _) if upload.writes == writes => upload.transfer.finish(folder),
             (Mutation::Put(upload), _) => upload.transfer.repeat(&self.files).await?.finish(folder),
         };
-        log.applied(proposal).await
+        if is_of_container {
+            log.applied(proposal).await
+        } else {
+            log.acknowledge_early(proposal, || _ = acknowledge.send(())).await
+        }
     }
 
     fn lock(&self, container: &str, object: Option<&str>) -> Arc<Lock> {
@@ -169,9 +185,7 @@ impl Containers for Leader {
         container: &'a str,
         from: Option<String>,
     ) -> BoxFuture<'a, Result<ObjectPage, BackendError>> {
-        Box::pin(
-            async move { self.0.log.confirmed(self.0.files.list(container, from).await).await },
-        )
+        Box::pin(self.0.log.read(move || self.0.files.list(container, from)))
     }
 
     fn info<'a>(
@@ -179,9 +193,7 @@ impl Containers for Leader {
         container: &'a str,
         object: &'a str,
     ) -> BoxFuture<'a, Result<Option<ObjectInfo>, BackendError>> {
-        Box::pin(
-            async move { self.0.log.confirmed(self.0.files.info(container, object).await).await },
-        )
+        Box::pin(self.0.log.read(move || self.0.files.info(container, object)))
     }
 
     fn read<'a>(
@@ -190,9 +202,7 @@ impl Containers for Leader {
         object: &'a str,
         range: (u64, u64),
     ) -> BoxFuture<'a, Result<(u64, BlobData), BackendError>> {
-        Box::pin(async move {
-            self.0.log.confirmed(self.0.files.read(container, object, range).await).await
-        })
+        Box::pin(self.0.log.read(move || self.0.files.read(container, object, range)))
     }
 
     fn write<'a>(
@@ -244,7 +254,7 @@ impl Containers for Leader {
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<Box<dyn ObjectSnapshot>, BackendError>> {
-        Box::pin(async move { self.0.log.confirmed(self.0.files.snapshot().await).await })
+        Box::pin(self.0.log.read(|| self.0.files.snapshot()))
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {

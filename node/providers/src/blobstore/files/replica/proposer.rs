@@ -1,5 +1,7 @@
 //! The leader's use of the log: it proposes changes, and waits until they are applied.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -8,6 +10,9 @@ use super::effect::Change;
 use crate::error::BackendError;
 use crate::replication::{Deposed, Pending, Tenure};
 
+/// The number of effects that may be acknowledged and not applied. It bounds their memory, and the wait of a read.
+const MAX_UNAPPLIED: u64 = 32;
+
 /// The log during one tenure.
 pub(super) struct Proposer {
     pub(super) tenure: Tenure,
@@ -15,6 +20,8 @@ pub(super) struct Proposer {
     progress: watch::Receiver<Progress>,
     /// The number of proposed effects.
     proposed: Mutex<u64>,
+    /// The number of the last effect that was acknowledged before it was applied.
+    acknowledged: AtomicU64,
 }
 
 /// A proposed effect, and its number in the tenure.
@@ -22,7 +29,7 @@ pub(super) struct Proposal(Pending, u64);
 
 impl Proposer {
     pub(super) fn new(tenure: Tenure, progress: watch::Receiver<Progress>) -> Self {
-        Self { tenure, progress, proposed: Mutex::new(0) }
+        Self { tenure, progress, proposed: Mutex::new(0), acknowledged: AtomicU64::new(0) }
     }
 
     pub(super) fn propose(&self, changes: &[Change]) -> Proposal {
@@ -37,10 +44,33 @@ impl Proposer {
         &self,
         Proposal(committed, number): Proposal,
     ) -> Result<(), BackendError> {
-        committed.await.map_err(|error: Deposed| BackendError::Unreachable(error.into()))?;
-        // If the tenure ends first, the write has succeeded all the same: the next leader applies it before it serves.
-        _ = self.progress.clone().wait_for(|progress| progress.count >= number).await;
+        committed.await.map_err(unreachable)?;
+        self.await_progress(number).await;
         Ok(())
+    }
+
+    /// The same, and calls `acknowledge` as soon as the effect is committed. Each later [`Self::read`] sees it.
+    pub(super) async fn acknowledge_early(
+        &self,
+        Proposal(committed, number): Proposal,
+        acknowledge: impl FnOnce(),
+    ) -> Result<(), BackendError> {
+        committed.await.map_err(unreachable)?;
+        self.await_progress(number.saturating_sub(MAX_UNAPPLIED)).await;
+        self.acknowledged.fetch_max(number, Ordering::SeqCst);
+        acknowledge();
+
+        self.await_progress(number).await;
+        Ok(())
+    }
+
+    /// Runs the read of objects that `begin` returns, once the files have all acknowledged writes.
+    pub(super) async fn read<T, F: Future<Output = Result<T, BackendError>>>(
+        &self,
+        begin: impl FnOnce() -> F,
+    ) -> Result<T, BackendError> {
+        self.await_progress(self.acknowledged.load(Ordering::SeqCst)).await;
+        self.confirmed(begin().await).await
     }
 
     /// Returns the outcome of a read once it is known not to be stale.
@@ -60,6 +90,15 @@ impl Proposer {
             Ok(())
         }
     }
+
+    /// If the tenure ends first, a write has succeeded all the same: the next leader applies it before it serves.
+    async fn await_progress(&self, count: u64) {
+        _ = self.progress.clone().wait_for(|progress| progress.count >= count).await;
+    }
+}
+
+fn unreachable(error: Deposed) -> BackendError {
+    BackendError::Unreachable(error.into())
 }
 
 pub(super) fn moved() -> BackendError {

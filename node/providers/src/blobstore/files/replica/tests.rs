@@ -214,6 +214,28 @@ proptest! {
 }
 
 #[tokio::test]
+async fn a_write_waits_only_for_the_log_and_a_later_read_waits_for_the_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut group = Group::lead(opened(folder.path()).await, Vec::new()).await;
+    let service = Arc::clone(&group.service);
+    group.run(service.create("photos")).await.unwrap();
+
+    let (written, effect) = tokio::join!(write(&*service, "a", data(100)), async {
+        let Request { effect, done } = group.requests.recv().await.unwrap();
+        done.send(()).unwrap();
+        effect.unwrap()
+    });
+    written.unwrap();
+    assert!(!Container::of(folder.path(), "photos").path("a").exists());
+
+    let mut reading = std::pin::pin!(read(&*service, "a", (0, u64::MAX)));
+    let early = tokio::time::timeout(Duration::from_millis(50), group.run(&mut reading)).await;
+    assert!(early.is_err());
+    group.machine.apply(vec![(2, effect)]).await.unwrap();
+    assert_eq!(group.run(reading).await.unwrap().len(), 100);
+}
+
+#[tokio::test]
 async fn a_large_object_is_proposed_in_a_window_and_appears_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let mut group = Group::lead(opened(folder.path()).await, Vec::new()).await;
