@@ -33,6 +33,11 @@ pub trait Machine: Send + Sync {
     /// Notes that nothing will read the data after a crash, so that it needs no syncs. It follows `open`.
     fn make_temporary(&self) {}
 
+    /// Sets whether the following effects may stay in memory until `flush`. Readers in this process see them all the same.
+    ///
+    /// Leaving them unsynced is not enough: the kernel writes a changed page within half a minute.
+    fn defer_writes(&self, _may_defer: bool) {}
+
     /// Applies committed effects in order, each with its index. A piece of a copy has the index 0. The effects come from
     /// another node, and are validated. During a tenure, they are exactly the proposed ones, in their order.
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>>;

@@ -141,6 +141,16 @@ impl Meta {
         self.standing = Standing::Detached { has_data, is_restored: true };
     }
 
+    /// The same if the backup has the log and the data from one moment. The log then still continues the data, and may have
+    /// acknowledged writes that the data lacks.
+    pub fn mark_restored_with_log(&mut self) {
+        let did_fit = !matches!(self.standing, Standing::Detached { is_restored: true, .. });
+        self.mark_restored();
+        if let Standing::Detached { is_restored, .. } = &mut self.standing {
+            *is_restored = !did_fit;
+        }
+    }
+
     /// The state of a replica with this metadata whose entries can't be read.
     pub fn without_log(mut self) -> Saved {
         if self.standing.owns_data() {

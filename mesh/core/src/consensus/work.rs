@@ -18,6 +18,12 @@ const BATCH_ENTRIES: usize = 4096;
 const FLUSH_DELAY: Duration = Duration::from_secs(15);
 const FLUSH_BYTES: usize = 8 << 20;
 
+/// The delay while the effects are small, and other voters have them too. A flush costs a disk as much as five lone commits.
+const LONG_FLUSH_DELAY: Duration = Duration::from_secs(600);
+
+/// Effects are small until they have this fraction of the [log's size](MAX_LOG_BYTES), which is 1 MiB.
+const SMALL_LOG_DIVISOR: usize = 64;
+
 /// The delay for data that was not flushed since it was opened or copied.
 const SHORT_FLUSH_DELAY: Duration = Duration::from_millis(500);
 
@@ -205,17 +211,6 @@ impl Data {
         self.is_stopping = true;
         self.flush_at = self.flush_at.map(|_| now);
     }
-
-    fn note_unflushed(&mut self, now: Time, bytes: usize) {
-        self.unflushed_bytes += bytes;
-        let delay = match (self.is_stopping || self.hurried_until.is_some(), self.has_flushed) {
-            (true, _) => HURRIED_FLUSH_DELAY,
-            (false, true) => FLUSH_DELAY,
-            (false, false) => SHORT_FLUSH_DELAY,
-        };
-        let due = if self.unflushed_bytes < FLUSH_BYTES { now.plus(delay) } else { now };
-        self.flush_at = Some(self.flush_at.map_or(due, |earlier| earlier.min(due)));
-    }
 }
 
 impl Replica {
@@ -243,6 +238,15 @@ impl Replica {
     pub fn has_flushed(&self, index: u64) -> bool {
         self.meta.standing != Standing::Member
             || self.meta.applied >= index && self.disk.written >= self.disk.flush
+    }
+
+    /// Whether applied effects may stay in memory until the next [`Work::Flush`].
+    ///
+    /// After a crash, only the log has them then. An only voter has no other copy if that log is damaged, so it writes at once.
+    pub fn may_defer_writes(&self) -> bool {
+        self.meta.standing == Standing::Member
+            && self.data.has_flushed
+            && self.membership.voters().count() > 1
     }
 
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
@@ -313,7 +317,13 @@ impl Replica {
     fn handle_failed(&mut self, now: Time, job: &Job, why: String) {
         (self.data.problem, self.data.retry_at) = (Some(why), Some(now.plus(RETRY_DELAY)));
         match job {
-            Job::Flush => self.data.flush_at = Some(now),
+            Job::Flush => {
+                self.data.flush_at = Some(now);
+                // Nothing is applied until it succeeds, so the leader's memory would grow with each commit.
+                if self.may_defer_writes() && self.data.applied < self.committed {
+                    self.depose();
+                }
+            }
             // The next checksum would fail as well, and stop the log.
             Job::Checksum(index) => self.data.applied = *index,
             Job::Read(_) => {}
@@ -333,12 +343,12 @@ impl Replica {
             }
             (Job::Apply { upto, bytes }, _) => {
                 self.data.applied = upto;
-                self.data.note_unflushed(now, bytes);
+                self.note_unflushed(now, bytes);
             }
             (Job::WritePiece, _) => {
                 if let Some((effect, next)) = self.copy.pieces.pop_front() {
                     let is_last = next.is_none();
-                    self.data.note_unflushed(now, if is_last { FLUSH_BYTES } else { effect.len() });
+                    self.note_unflushed(now, if is_last { FLUSH_BYTES } else { effect.len() });
                     self.copy.written = Some(next);
                 }
             }
@@ -353,7 +363,7 @@ impl Replica {
             }
             (Job::Checksum(index), Worked::Checksum(sum, next)) => {
                 self.data.applied = index;
-                self.data.note_unflushed(now, 0);
+                self.note_unflushed(now, 0);
                 self.report_checksum(index, sum, next);
             }
             (Job::SetAside, _) if self.has_old_data() => {
@@ -386,6 +396,28 @@ impl Replica {
         }
     }
 
+    fn note_unflushed(&mut self, now: Time, bytes: usize) {
+        self.data.unflushed_bytes += bytes;
+        let due = now.plus(self.flush_delay());
+        self.data.flush_at = Some(self.data.flush_at.map_or(due, |earlier| earlier.min(due)));
+    }
+
+    fn flush_delay(&self) -> Duration {
+        let data = &self.data;
+        let is_small = data.unflushed_bytes < data.max_log_bytes / SMALL_LOG_DIVISOR;
+        if data.unflushed_bytes >= FLUSH_BYTES {
+            Duration::ZERO
+        } else if data.is_stopping || data.hurried_until.is_some() {
+            HURRIED_FLUSH_DELAY
+        } else if !data.has_flushed {
+            SHORT_FLUSH_DELAY
+        } else if is_small && self.may_defer_writes() {
+            LONG_FLUSH_DELAY
+        } else {
+            FLUSH_DELAY
+        }
+    }
+
     fn handle_flushed(&mut self, now: Time, first_left: Option<u64>) {
         match self.meta.standing {
             Standing::Copying { .. } => self.save_copy(now),
@@ -408,7 +440,7 @@ impl Replica {
                     self.object(now);
                     self.data.problem = Some(why);
                 } else if first_left.is_some() {
-                    self.data.note_unflushed(now, 0);
+                    self.note_unflushed(now, 0);
                 }
             }
             _ => {}
@@ -525,7 +557,7 @@ impl Replica {
             return Some((Job::Apply { upto, bytes }, Work::Apply(effects)));
         }
         if std::mem::replace(&mut self.data.applied, upto) != upto {
-            self.data.note_unflushed(now, 0);
+            self.note_unflushed(now, 0);
         }
         let (index, cursor) = checksum?;
         Some((Job::Checksum(index), Work::Checksum(cursor, super::verify::PIECE_BYTES)))

@@ -27,6 +27,7 @@ struct Node {
     saved: Saved,
     value: u8,
     kept: Vec<(Aside, u8)>,
+    is_disk_full: bool,
 }
 
 impl Node {
@@ -40,6 +41,7 @@ impl Node {
                     self.value = effect[1];
                 }
             }
+            Work::Flush if self.is_disk_full => return Worked::Failed("the disk is full".into()),
             Work::Flush => return Worked::Flushed(None),
             Work::Read(..) => return Worked::Piece(vec![0, self.value].into(), None),
             Work::Checksum(..) => return Worked::Checksum(self.value.into(), None),
@@ -82,7 +84,14 @@ impl Group {
             let seed = u64::from(id.as_bytes()[0]);
             let mut replica = Replica::new(now, id, Saved::default(), seed).unwrap();
             replica.set_placement(now, Some(placement(&ids)));
-            Node { id, replica, saved: Saved::default(), value: 0, kept: Vec::new() }
+            Node {
+                id,
+                replica,
+                saved: Saved::default(),
+                value: 0,
+                kept: Vec::new(),
+                is_disk_full: false,
+            }
         });
         nodes[0].value = 1;
         nodes[0].replica.found(now, UnixMillis(0), Epoch(0));
@@ -307,6 +316,62 @@ fn an_idle_replica_has_saved_its_last_commit_and_flushes_early_on_request() {
     (0..4).for_each(|turn| group.poll(turn % 2));
     assert!(group.nodes[0].replica.has_flushed(index));
     assert!(group.nodes[..2].iter().all(|node| node.saved.meta.applied == index));
+}
+
+#[test]
+fn a_leader_whose_failing_flush_holds_up_its_commits_takes_no_more() {
+    let mut group = Group::new();
+    group.write();
+    group.nodes[0].is_disk_full = true;
+    group.nodes[0].replica.hurry_flush(group.now);
+    group.run_for_a_minute();
+
+    for ticket in [2, 3] {
+        group.nodes[0].replica.propose(group.now, ticket, Bytes::from_static(&[2, 2]));
+        group.run_for_a_minute();
+    }
+    assert!(group.done.contains(&1) && !group.done.contains(&3), "{:?}", group.done);
+}
+
+#[test]
+fn lone_writes_share_a_flush_for_ten_minutes_unless_they_are_large_or_have_no_other_voter() {
+    // The flushes of the leader during an hour with a write every 30 seconds.
+    let flushes = |mut group: Group, bytes: usize| {
+        let mut applied = vec![group.nodes[0].saved.meta.applied];
+        for ticket in 0..120 {
+            group.nodes[0].replica.propose(group.now, ticket, vec![1; bytes].into());
+            for millis in [10, 10, 10, 1000, 50, 15_000, 13_920] {
+                group.now = group.now.plus(Duration::from_millis(millis));
+                (0..9).for_each(|turn| group.poll(turn % 3));
+                applied.push(group.nodes[0].saved.meta.applied);
+            }
+        }
+        assert_eq!(group.done.len(), 120);
+        applied.dedup();
+        applied.len() - 1
+    };
+
+    assert_eq!(flushes(Group::new(), 1500), 5);
+    assert_eq!(flushes(Group::new(), 400 << 10), 40);
+
+    let mut alone = Group::founded_with(|nodes| placement(&nodes[..1]));
+    alone.run_for_a_minute();
+    assert_eq!(flushes(alone, 1500), 120);
+}
+
+#[test]
+fn a_log_that_is_restored_with_its_data_supplies_the_writes_that_were_not_flushed() {
+    let mut group = Group::new();
+    group.write();
+    let node = &mut group.nodes[0];
+    assert!(node.saved.meta.applied < node.saved.meta.commit);
+
+    node.value = 1;
+    node.saved.meta.mark_restored_with_log();
+    node.replica = Replica::new(group.now, node.id, node.saved.clone(), 9).unwrap();
+    node.replica.take_over(group.now, CHOICE).unwrap();
+    group.run_until(|group| group.nodes[0].value == 2);
+    assert_eq!(group.nodes[0].value, 2);
 }
 
 #[test]

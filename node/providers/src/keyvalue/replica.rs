@@ -4,6 +4,7 @@ mod leader;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use crate::backends::Service;
 use crate::error::BackendError;
 use crate::replication::{Machine, Piece, Tenure};
 
-/// Batches of fewer bytes are applied after this delay, so that most commits of the database write only the log.
+/// Batches of fewer bytes are applied after this delay, so that successive writes share that work.
 const SMALL_BYTES: usize = 128 << 10;
 const APPLY_DELAY: Duration = Duration::from_millis(20);
 
@@ -38,6 +39,7 @@ pub fn replica(tables: KeyValueTables, storage: &ComponentId) -> Arc<dyn Machine
         state,
         applied,
         wanted: watch::Sender::default(),
+        may_defer: AtomicBool::new(false),
     })))
 }
 
@@ -53,6 +55,8 @@ struct Data {
     applied: watch::Sender<u64>,
     /// The number of those that a read of the rows waits for.
     wanted: watch::Sender<u64>,
+    /// See [`Machine::defer_writes`].
+    may_defer: AtomicBool,
 }
 
 #[derive(Default)]
@@ -110,7 +114,13 @@ impl Data {
             _ = timeout(APPLY_DELAY, wanted.wait_for(|wanted| *wanted > *self.applied.borrow()))
                 .await;
         }
-        self.rows.write(changes.into_iter().collect()).await?;
+        let changes = changes.into_iter().collect();
+        if is_small && self.may_defer.load(Ordering::Relaxed) {
+            self.rows.defer(changes).await?;
+        } else {
+            self.rows.write(changes).await?;
+        }
+
         let (mut state, mut applied) = (self.state.lock(), *self.applied.borrow());
         for (index, receipt) in receipts {
             state.receipts.record(index, receipt);
@@ -151,12 +161,16 @@ impl Machine for Replica {
         Box::pin(async move { Ok(self.0.rows.claim(is_new).await?) })
     }
 
+    fn defer_writes(&self, may_defer: bool) {
+        self.0.may_defer.store(may_defer, Ordering::Relaxed);
+    }
+
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(self.0.apply(effects))
     }
 
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>> {
-        Box::pin(async { Ok(None) })
+        Box::pin(async { Ok(self.0.rows.write(Vec::new()).await.map(|()| None)?) })
     }
 
     fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {

@@ -1,6 +1,7 @@
 //! The embedded key-value store: every bucket of every `wasi:keyvalue` provider that has its
 //! home on this node.
 
+mod deferred;
 mod departure;
 mod error;
 mod expiry;
@@ -29,6 +30,7 @@ use wattle_contracts::provider::{
     KeyValueOperation, KeyValueReply, KeyValueRequest, StoredValue, ValueChange,
 };
 
+use self::deferred::DeferredStores;
 use self::guard::{Guard, Held};
 use self::list::Marks;
 use self::rows::{RowReader, RowWriter, WriteChecks, now_millis, open_if_exists};
@@ -73,6 +75,8 @@ pub struct KeyValueTables {
     readers: Arc<Semaphore>,
     /// Tracks the writes and moves of stores.
     guard: Arc<Guard>,
+    /// The changes of replicas that are not written yet.
+    deferred: Arc<DeferredStores>,
     /// Held while the handoff state of a store changes.
     handoffs: Arc<Mutex<()>>,
     /// Held while a copy is begun or deleted.
@@ -91,6 +95,7 @@ impl KeyValueTables {
             marks: Arc::default(),
             readers: Arc::new(Semaphore::new(MAX_READERS)),
             guard: Arc::new(Guard::new()),
+            deferred: Arc::default(),
             handoffs: Arc::default(),
             copies: Arc::default(),
             files: None,
@@ -159,6 +164,10 @@ impl KeyValueTables {
 
     async fn run(&self, store: String, request: KeyValueRequest) -> Result<KeyValueReply> {
         use KeyValueOperation as Op;
+        if !matches!(request.operation, Op::Open) {
+            self.write_deferred(&store).await?;
+        }
+
         let bucket = request.bucket;
         match request.operation {
             Op::Open => Ok(KeyValueReply::Done),
@@ -181,6 +190,14 @@ impl KeyValueTables {
             | Op::SetExpiring { .. }
             | Op::Expire { .. }) => self.update(store, bucket, operation).await,
         }
+    }
+
+    /// Writes the [deferred] changes of `store`, if it is a replica and has any.
+    async fn write_deferred(&self, store: &str) -> Result<()> {
+        if self.deferred.changes(store).is_none_or(|changes| changes.is_empty()) {
+            return Ok(());
+        }
+        Box::pin(ReplicaRows::new(self.clone(), store).write_after_deferred(Vec::new())).await
     }
 
     /// The table, for reading `store`. Refused if that store has lost data.

@@ -10,7 +10,7 @@ use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTra
 use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::Entry;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{StoreInstance, StoreSite};
+use wattle_contracts::record::{ProviderKind, StoreInstance, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::consensus::{Meta, Saved, Standing};
@@ -231,7 +231,11 @@ impl ReplicaLogs {
                 let row = table.get(&*key)?.context("a replica has disappeared")?;
                 let Head::V1 { name, mut meta, last } = wire::decode(row.value())?;
                 drop(row);
-                meta.mark_restored();
+                // Rows are in this database, and after a crash they may lack minutes of the log. Files are copied separately.
+                match ProviderKind::embedded(&name.contract) {
+                    Some(ProviderKind::KeyValue) => meta.mark_restored_with_log(),
+                    _ => meta.mark_restored(),
+                }
                 table.insert(&*key, wire::encode(&Head::V1 { name, meta, last })?.as_slice())?;
                 Ok(())
             })?;

@@ -103,7 +103,9 @@ pub(super) struct Shared {
     pub(super) is_stranded: bool,
     /// The index up to which the data has all effects.
     pub(super) applied: u64,
-    /// The index of the last of those effects when the latest work began.
+    /// Whether the data may keep further effects in memory.
+    pub(super) may_defer_writes: bool,
+    /// The index of the last of the applied effects when the latest work began.
     pub(super) last_effect: u64,
     /// The index up to which rows that were mended may have effects.
     pub(super) mended_until: u64,

@@ -45,7 +45,7 @@ pub(super) struct Journal {
     folder: Option<PathBuf>,
     /// The first index and the size of each file.
     files: VecDeque<(u64, u64)>,
-    /// The replica's log has these until the next flush.
+    /// The replica's log has these until the next flush. Followers get them from memory.
     unwritten: Vec<Frame>,
     unsynced: Vec<u64>,
     end: Option<Point>,
@@ -177,7 +177,7 @@ impl Journal {
     }
 
     /// The changes after `point`, of about `size` bytes. `None` if it does not have that point, or has lost the next.
-    pub(super) fn after(&mut self, point: Point, size: usize) -> io::Result<Option<Vec<Change>>> {
+    pub(super) fn after(&self, point: Point, size: usize) -> io::Result<Option<Vec<Change>>> {
         if self.end == Some(point) {
             return Ok(Some(Vec::new()));
         }
@@ -196,26 +196,28 @@ impl Journal {
     }
 
     /// The first frame after `index`, and those that fit into `size` bytes with it. Their links may be broken.
-    pub(super) fn frames_after(&mut self, index: u64, size: usize) -> io::Result<Vec<Frame>> {
-        self.write()?;
-
-        let earlier = self.files.partition_point(|(first, _)| *first <= index);
+    pub(super) fn frames_after(&self, index: u64, size: usize) -> io::Result<Vec<Frame>> {
         let mut frames = Vec::new();
         let mut bytes = 0;
-        for &(first, _) in self.files.range(earlier.saturating_sub(1)..) {
-            for (_, (previous, change)) in self.read(first)? {
-                if change.point.index <= index {
-                    continue;
-                }
-                bytes += size_of::<Point>() + change.effect.len();
-                if bytes <= size || frames.is_empty() {
-                    frames.push((previous, change));
-                }
-                if bytes >= size {
-                    return Ok(frames);
-                }
+        // Returns whether there is room for more.
+        let mut take = |(previous, change): Frame| {
+            bytes += size_of::<Point>() + change.effect.len();
+            if bytes <= size || frames.is_empty() {
+                frames.push((previous, change));
+            }
+            bytes < size
+        };
+
+        let known = self.unwritten.partition_point(|(_, change)| change.point.index <= index);
+        let earlier = self.files.partition_point(|(first, _)| *first <= index);
+        let start = if known == 0 { earlier.saturating_sub(1) } else { self.files.len() };
+        for &(first, _) in self.files.range(start..) {
+            let written = self.read(first)?.into_iter().map(|(_, frame)| frame);
+            if !written.filter(|(_, change)| change.point.index > index).all(&mut take) {
+                return Ok(frames);
             }
         }
+        _ = self.unwritten.iter().skip(known).cloned().all(take);
         Ok(frames)
     }
 
@@ -385,13 +387,10 @@ pub(super) mod tests {
         fs::remove_file(journal.path(5)).unwrap();
         open_private(&journal.path(7)).unwrap().write_all_at(b"x", 99).unwrap();
 
-        let mut count = |index| {
+        let count = |index| {
             journal.after(change(index, 0, 0).point, usize::MAX).unwrap().map(|all| all.len())
         };
-        assert_eq!(
-            [1, 2, 4, 5, 6, 7].map(&mut count),
-            [None, Some(2), None, Some(1), None, Some(1)]
-        );
+        assert_eq!([1, 2, 4, 5, 6, 7].map(count), [None, Some(2), None, Some(1), None, Some(1)]);
 
         journal.rewind(9).unwrap();
         assert_eq!(open(&folder).end, None);

@@ -496,6 +496,7 @@ impl<'a> Task<'a> {
             let before = std::mem::replace(&mut shared.status, status);
             shared.owns_data = owns_data;
             shared.applied = replica.applied();
+            shared.may_defer_writes = replica.may_defer_writes();
             shared.is_stranded = is_stranded;
             shared.standing.clone_from(standing);
             shared.timeline.clone_from(&replica.meta().timeline);

@@ -106,6 +106,7 @@ impl ReplicaHost {
                 journal.or_clear(move |it| piece.write(it)).await;
             }
             Work::Apply(effects) => {
+                machine.defer_writes(group.with(|shared| shared.may_defer_writes));
                 let bare = without_stamps(effects.clone());
                 let applied = self.apply_with_mending(group, &*machine, bare).await;
                 self.unless_needed(group, applied).await?;
@@ -113,7 +114,8 @@ impl ReplicaHost {
             }
             Work::CaughtUp => machine.caught_up().await?,
             Work::Flush => {
-                let first_left = machine.flush().await?;
+                let flushed = self.with_mending(group, || machine.flush()).await;
+                let first_left = self.unless_needed(group, flushed).await?;
                 done.lost_files = self.stamp_mismatch(group).await?;
                 if done.lost_files.is_none() {
                     self.write_stamp(group, machine).await?;
@@ -213,6 +215,9 @@ impl ReplicaHost {
             // The whole log is applied, so a page that still differs is damaged, and waiting would not help.
             machine.caught_up().await?;
             machine.flush().await?;
+        } else {
+            // The log is gone, so this keeps the effects in memory, as far as the damage allows.
+            _ = machine.flush().await;
         }
 
         let instance = &group.instance;

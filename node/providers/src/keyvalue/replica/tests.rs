@@ -15,14 +15,14 @@ use crate::replication::Request;
 
 struct Fixture {
     tables: KeyValueTables,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl Fixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let database = Database::open(&folder.path().join("state.redb")).unwrap();
-        Self { tables: KeyValueTables::new(database), _folder: folder }
+        Self { tables: KeyValueTables::new(database), folder }
     }
 
     async fn replica(&self, name: &str) -> Arc<dyn Machine> {
@@ -136,6 +136,69 @@ async fn a_copy_has_the_data_of_the_embedded_store_which_takes_writes_only_after
 
     source.release();
     assert_eq!(embedded(Op::Delete("k2".into())).await.unwrap(), KeyValueReply::Done);
+}
+
+#[tokio::test]
+async fn deferred_writes_leave_the_database_alone_and_every_reader_sees_them() {
+    let fixture = Fixture::new();
+    let plain = Fixture::new();
+    let machine = fixture.replica("a/one").await;
+    let model = plain.replica("a/one").await;
+    let file = || std::fs::read(fixture.folder.path().join("state.redb")).unwrap();
+    let effect = |changes: &[(&str, Option<&str>)]| {
+        let change = |(key, value): &(&str, Option<&str>)| {
+            (("b".into(), (*key).into()), value.map(|it| StoredValue::permanent(it.into())))
+        };
+        Effect { changes: changes.iter().map(change).collect(), receipt: None }.encode().unwrap()
+    };
+    let apply = async |index, changes: &[(&str, Option<&str>)]| {
+        machine.apply(vec![(index, effect(changes))]).await.unwrap();
+        model.apply(vec![(index, effect(changes))]).await.unwrap();
+    };
+    let is_written = |value: &str| file().windows(value.len()).any(|it| it == value.as_bytes());
+
+    apply(1, &[("b", Some("old")), ("d", Some("old")), ("f", Some("old"))]).await;
+    machine.defer_writes(true);
+    apply(2, &[("a", Some("the first")), ("b", None), ("d", Some("the second"))]).await;
+    apply(3, &[("e", None), ("g", Some("the third"))]).await;
+
+    // Checksums compare the pieces of replicas, whatever each has written.
+    for size in [1, 80, usize::MAX] {
+        let mut cursor = Some(Vec::new());
+        while let Some(at) = cursor {
+            let piece = machine.read(at.clone(), size).await.unwrap();
+            assert_eq!(piece, model.read(at, size).await.unwrap());
+            cursor = piece.next;
+        }
+    }
+    let (store, mut log) = lead(&*machine, 4).await;
+    for (operation, expected) in [
+        (Op::Open, KeyValueReply::Done),
+        (Op::Get("b".into()), KeyValueReply::Value(None)),
+        (Op::Get("d".into()), KeyValueReply::Value(Some("the second".into()))),
+    ] {
+        assert_eq!(commit(store.handle(request(operation)), &mut log).await.0, expected);
+    }
+    assert!(!is_written("the first") && !is_written("the third"));
+
+    let (keys, _) = commit(store.handle(request(Op::ListKeys(None))), &mut log).await;
+    assert_eq!(keys, KeyValueReply::Keys(["a", "d", "f", "g"].map(Into::into).into(), None));
+    apply(5, &[("a", Some("the fourth"))]).await;
+    assert!(!is_written("the fourth"));
+    machine.flush().await.unwrap();
+    assert!(is_written("the fourth"));
+
+    // The memory is bounded, and a deletion of the store takes what is left.
+    let large = "x".repeat(100 << 10);
+    apply(6, &[("a", Some("the fifth")), ("x", Some(&large))]).await;
+    apply(7, &[("y", Some(&large))]).await;
+    assert!(!is_written("the fifth"));
+    apply(8, &[("z", Some(&large))]).await;
+    assert!(is_written("the fifth"));
+    apply(9, &[("a", Some("the sixth"))]).await;
+    machine.clear().await.unwrap();
+    machine.flush().await.unwrap();
+    assert_eq!(machine.read(Vec::new(), 1).await.unwrap(), Piece::default());
 }
 
 #[tokio::test]

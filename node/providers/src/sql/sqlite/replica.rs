@@ -25,7 +25,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -37,7 +37,7 @@ use wattle_node_storage::state::{IsCancelled, Reserve, StoreWrite};
 
 use self::cursor::Cursor;
 use self::effect::{Effect, Encoder};
-use self::file::{DatabaseFile, UNFLUSHED};
+use self::file::{DatabaseFile, Mode, UNFLUSHED};
 pub(super) use self::lead::Lead;
 pub(super) use self::log_start::LogStart;
 use self::service::LeaderDatabases;
@@ -63,6 +63,9 @@ const _: () =
 
 /// Maximum number of databases that effects may create. The embedded backend's own limit is not exact.
 const MAX_REPLICATED_DATABASES: usize = 10 * MAX_DATABASES;
+
+/// Maximum number of changed pages that a store keeps in memory.
+const MAX_DEFERRED_PAGES: usize = 256;
 
 const LIMITS: Limits = Limits {
     max_pages: MAX_TRANSACTION_PAGES as u32,
@@ -100,6 +103,8 @@ struct Store {
     state: Mutex<StoreState>,
     /// See [`Machine::progress`].
     progress: AtomicU64,
+    /// See [`Machine::defer_writes`].
+    may_defer: AtomicBool,
 }
 
 #[derive(Default)]
@@ -110,6 +115,8 @@ struct StoreState {
     is_replaying: bool,
     /// The index of the last effect that was applied since the data was opened or cleared.
     applied: u64,
+    /// The number of pages that the databases have deferred, or more.
+    deferred_pages: usize,
     /// See [`Machine::make_temporary`].
     is_temporary: bool,
     lead: Option<Arc<Lead>>,
@@ -123,6 +130,7 @@ impl SqliteReplica {
             folder: folder.to_owned(),
             state: Mutex::default(),
             progress: AtomicU64::new(0),
+            may_defer: AtomicBool::new(false),
         });
         Self { store, limits: LIMITS }
     }
@@ -163,6 +171,10 @@ impl Machine for SqliteReplica {
 
     fn make_temporary(&self) {
         self.store.state.lock().is_temporary = true;
+    }
+
+    fn defer_writes(&self, may_defer: bool) {
+        self.store.may_defer.store(may_defer, Ordering::Relaxed);
     }
 
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
@@ -255,6 +267,7 @@ impl Machine for SqliteReplica {
 
 impl Store {
     fn open(self: &Arc<Self>, is_new: bool) -> io::Result<()> {
+        self.write_deferred()?;
         let mut state = StoreState::new(self.claim()?, !is_new);
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
@@ -321,7 +334,30 @@ impl Store {
             // A staged transaction was abandoned, or it is a later one, which the replay stages again.
             database.staged.lock().discard(write)?;
         }
-        database.apply(effect, is_replay)
+
+        let pages = effect.changes.len();
+        let shrinks = effect.size < database.state.read().size;
+        let may_defer = self.may_defer.load(Ordering::Relaxed) && pages <= MAX_DEFERRED_PAGES;
+        if !may_defer || shrinks || is_replay {
+            // The file then stays a state that the database has had, which matters if the log is damaged.
+            database.write_deferred()?;
+            return database.apply(effect, if is_replay { Mode::Replay } else { Mode::Direct });
+        }
+        if self.state.lock().deferred_pages + pages > MAX_DEFERRED_PAGES {
+            self.write_deferred()?;
+        }
+
+        let before = database.deferred_pages();
+        let applied = database.apply(effect, Mode::Deferred);
+        let added = database.deferred_pages().saturating_sub(before);
+        self.state.lock().deferred_pages += added;
+        applied
+    }
+
+    fn write_deferred(&self) -> io::Result<()> {
+        self.databases().iter().try_for_each(|database| database.write_deferred())?;
+        self.state.lock().deferred_pages = 0;
+        Ok(())
     }
 
     fn apply_step(&self, write: &StoreWrite, index: u64, step: &Step) -> io::Result<()> {
@@ -358,6 +394,7 @@ impl Store {
     fn flush(&self) -> io::Result<Option<u64>> {
         let databases = self.databases();
         databases.iter().try_for_each(|database| database.flush())?;
+        self.state.lock().deferred_pages = 0;
         Ok(databases
             .iter()
             .filter_map(|it| it.state.read().unexplained.values().min().copied())

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use wattle_node_local::data_dir::open_private;
 
@@ -13,8 +13,8 @@ use super::tail_format::{BLOCK_BYTES, Found, GROWTH_BYTES, record, record_bytes}
 /// before they would move into the database.
 pub(super) const MAX_BYTES: usize = 16 << 20;
 
-/// The maximum number of files that are set aside.
-const MAX_KEPT: usize = 8;
+/// The extension of files that are set aside. Backups leave out every name with it.
+const KEPT_EXTENSION: &str = "damaged";
 
 /// A file that is being written.
 pub(super) struct TailFile {
@@ -96,38 +96,34 @@ pub(super) fn read(path: &Path) -> io::Result<Found> {
     Ok(Found(bytes))
 }
 
-/// Moves the file at `path` to a free name, if it has any content. Without a free name, it stays, and will be overwritten.
+/// Moves the file at `path` to a free name, if it has any content. A start sets at most two files aside.
 pub(super) fn set_aside(path: &Path) -> io::Result<()> {
     if read(path)?.id().is_none() {
         return Ok(());
     }
-    for kept in kept_paths(path) {
-        if !kept.try_exists()? {
-            fs::rename(path, &kept)?;
-            tracing::warn!(file = %kept.display(), "kept a tail that does not fit the database");
-            return Ok(());
-        }
+    let kept_path = |number: u64| path.with_added_extension(format!("{number}.{KEPT_EXTENSION}"));
+    let mut number = 1;
+    while kept_path(number).try_exists()? {
+        number += 1;
     }
-    tracing::error!(
-        file = %path.display(),
-        "the file is discarded, since {MAX_KEPT} such files are kept already: delete those that you don't need"
-    );
+
+    let kept = kept_path(number);
+    fs::rename(path, &kept)?;
+    tracing::warn!(file = %kept.display(), "kept a tail that does not fit the database");
     Ok(())
 }
 
 /// Moves the file `id` back to `path`, if it was set aside. The file that is there is set aside in turn.
 pub(super) fn put_back(path: &Path, id: u64) -> io::Result<bool> {
-    for kept in kept_paths(path) {
-        if read(&kept)?.id() == Some(id) {
+    for entry in fs::read_dir(path.with_file_name("."))? {
+        let kept = path.with_file_name(entry?.file_name());
+        let is_kept = kept.extension().is_some_and(|extension| extension == KEPT_EXTENSION)
+            && kept.with_extension("").with_extension("") == path;
+        if is_kept && read(&kept)?.id() == Some(id) {
             set_aside(path)?;
             fs::rename(kept, path)?;
             return Ok(true);
         }
     }
     Ok(false)
-}
-
-/// The names for files that are set aside. Backups leave out every name with this ending.
-fn kept_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
-    (1..=MAX_KEPT).map(|number| path.with_added_extension(format!("{number}.damaged")))
 }

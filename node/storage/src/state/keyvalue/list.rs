@@ -118,6 +118,7 @@ impl KeyValueTables {
         after: Option<KeyOf>,
     ) -> Result<Vec<KeyOf>, StoreReadError> {
         self.admit(store).await?;
+        self.write_deferred(store).await?;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut keys, mut bytes, mut read) = (Vec::new(), 0, 0);

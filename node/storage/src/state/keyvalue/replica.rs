@@ -8,12 +8,13 @@ use redb::{ReadableTable as _, WriteTransaction};
 use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{KeyValueRequest, StoredValue};
 
+use super::deferred::merged;
 use super::expiry::{self, EXPIRIES};
 use super::guard::KeyOf;
 use super::outside::Outside;
 use super::rows::{RowReader, now_millis, open_if_exists};
 use super::transfer::following;
-use super::{KeyGap, KeyValueTables, StoreReadError, VALUES, spacer};
+use super::{IMPORT_JOURNAL, KeyGap, KeyValueTables, StoreReadError, VALUES, spacer};
 use crate::cost::for_store;
 use crate::state::{Database, IsCancelled, catch_damage};
 
@@ -22,6 +23,9 @@ pub type Change = (KeyOf, Option<StoredValue>);
 
 /// The size that a row counts for besides its names and its value, in bytes.
 const ROW_BYTES: usize = 32;
+
+/// The room on the disk below which no change is deferred, in bytes. A deletion must make room at once.
+const MIN_ROOM_TO_DEFER: u64 = 64 << 20;
 
 /// The rows of one replica.
 #[derive(Clone)]
@@ -71,7 +75,13 @@ impl ReplicaRows {
     }
 
     /// The value of a key, even if it has expired.
-    pub fn get(&self, (bucket, key): &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
+    pub fn get(&self, of @ (bucket, key): &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
+        if let Some(change) =
+            self.tables.deferred.changes(&self.store).and_then(|all| all.get(of).cloned())
+        {
+            return Ok(change);
+        }
+
         let name = (&*self.store, &**bucket, &**key);
         Ok(Database::read_again(|| {
             let Some(rows) = RowReader::open(&self.tables, &self.store)? else { return Ok(None) };
@@ -108,10 +118,8 @@ impl ReplicaRows {
     ) -> Result<(Vec<Change>, bool), StoreReadError> {
         let store = Arc::clone(&self.store);
         let read = move |tables: &KeyValueTables| {
-            let (mut changes, mut bytes) = (Vec::new(), 0);
-            let Some(rows) = RowReader::open_range(tables, &store, &range)? else {
-                return Ok((changes, false));
-            };
+            let deferred = tables.deferred.changes(&store).unwrap_or_default();
+            let rows = RowReader::open_range(tables, &store, &range)?;
             let (bucket, key) = following(range.after.as_ref());
             let start = Bound::Included((&*store, &*bucket, &*key));
             let next_store = format!("{store}{}", spacer::SPACER_MARK);
@@ -119,25 +127,54 @@ impl ReplicaRows {
                 Some((bucket, key)) => Bound::Included((&*store, bucket.as_str(), key.as_str())),
                 None => Bound::Excluded((next_store.as_str(), "", "")),
             };
-            for row in rows.values.range::<(&str, &str, &str)>((start, end))? {
+            let found = rows.as_ref().map(|it| it.values.range::<(&str, &str, &str)>((start, end)));
+            let stored = found.transpose()?.into_iter().flatten().map(|row| {
                 let (name, value) = row?;
-                let (name @ (_, bucket, key), value) = (name.value(), value.value());
+                let name @ (_, bucket, key) = name.value();
+                let expires_at_millis = rows.as_ref().map_or(Ok(None), |it| it.deadline(name))?;
+                let stored = StoredValue { value: value.value().to_vec(), expires_at_millis };
+                Ok(((bucket.into(), key.into()), stored))
+            });
+            let deferred = deferred.range((bucket.clone(), key.clone())..);
+            let deferred = deferred
+                .take_while(|(key, _)| range.through.as_ref().is_none_or(|last| *key <= last));
+
+            let mut changes = Vec::new();
+            let mut bytes = 0;
+            for row in merged(stored, deferred) {
+                let ((bucket, key), stored) = row?;
                 if bytes >= size && !changes.is_empty() {
                     return Ok((changes, true));
                 }
-                bytes += bucket.len() + key.len() + value.len() + ROW_BYTES;
-                let stored =
-                    StoredValue { value: value.to_vec(), expires_at_millis: rows.deadline(name)? };
-                changes.push(((bucket.into(), key.into()), Some(stored)));
+                bytes += bucket.len() + key.len() + stored.value.len() + ROW_BYTES;
+                changes.push(((bucket, key), Some(stored)));
             }
             Ok((changes, false))
         };
         Ok(self.tables.bulk_read(read).await?)
     }
 
-    /// Writes `changes` in order, with the next write of the database if that comes soon.
+    /// Writes the deferred changes and then `changes`, with the next write of the database if that comes soon.
     pub async fn write(&self, changes: Vec<Change>) -> Result<(), StoreReadError> {
-        self.write_into(None, changes).await
+        Ok(self.write_after_deferred(changes).await?)
+    }
+
+    /// Makes `changes` visible to readers. They may stay in memory until the next [`Self::write`].
+    pub async fn defer(&self, changes: Vec<Change>) -> Result<(), StoreReadError> {
+        // Requests look for the journal of an import in the database itself.
+        let is_import = changes.iter().any(|((bucket, _), _)| bucket == IMPORT_JOURNAL);
+        if is_import || self.tables.database.room().is_none_or(|room| room < MIN_ROOM_TO_DEFER) {
+            return self.write(changes).await;
+        }
+
+        // Damage is reported now, as by a write, and not only with the flush.
+        let rows = self.clone();
+        let checked = spawn_blocking(move || rows.check_pages(&changes).map(|()| changes)).await;
+        let changes = checked.map_err(anyhow::Error::from)??;
+        match self.tables.deferred.get_or_insert(&self.store).add(changes).await {
+            Ok(()) => Ok(()),
+            Err(changes) => self.write(changes).await,
+        }
     }
 
     /// The keys in damaged pages, and those that a rebuild has left out. Empty also if other data is lost too.
@@ -156,7 +193,7 @@ impl ReplicaRows {
 
     /// Writes some of another replica's rows into an open `gap`.
     pub async fn fill(&self, gap: KeyGap, changes: Vec<Change>) -> Result<(), StoreReadError> {
-        self.write_into(Some(gap), changes).await
+        Ok(self.write_into(Some(gap), changes).await?)
     }
 
     /// Records that `gap` has all its rows again.
@@ -169,11 +206,27 @@ impl ReplicaRows {
         self.tables.database.losses().get().gaps(&self.store).to_vec()
     }
 
-    async fn write_into(
-        &self,
-        gap: Option<KeyGap>,
-        changes: Vec<Change>,
-    ) -> Result<(), StoreReadError> {
+    /// Reads the pages that `changes` will write. Blocks.
+    fn check_pages(&self, changes: &[Change]) -> Result<()> {
+        Database::read_again(|| {
+            let Some(rows) = RowReader::open(&self.tables, &self.store)? else { return Ok(()) };
+            changes.iter().try_for_each(|((bucket, key), _)| {
+                let name = (&*self.store, &**bucket, &**key);
+                rows.values.get(name)?;
+                rows.deadline(name).map(drop)
+            })
+        })
+    }
+
+    pub(super) async fn write_after_deferred(&self, changes: Vec<Change>) -> Result<()> {
+        match self.tables.deferred.get(&self.store) {
+            Some(deferred) => deferred.write_with(changes, |all| self.write_into(None, all)).await,
+            None if changes.is_empty() => Ok(()),
+            None => self.write_into(None, changes).await,
+        }
+    }
+
+    async fn write_into(&self, gap: Option<KeyGap>, changes: Vec<Change>) -> Result<()> {
         changes.iter().for_each(|((bucket, _), _)| self.tables.guard.imports.note_write(bucket));
         let (store, losses) = (Arc::clone(&self.store), self.tables.database.losses().clone());
         let write = move |transaction: &WriteTransaction| {

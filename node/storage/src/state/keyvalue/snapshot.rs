@@ -35,6 +35,7 @@ impl KeyValueTables {
     /// Takes a snapshot of `store`.
     pub async fn snapshot(&self, store: &str) -> Result<KeySnapshot, StoreReadError> {
         self.admit(store).await?;
+        self.write_deferred(store).await?;
         let tables = self.reading_at(self.read_at_millis.unwrap_or_else(now_millis));
         let name = store.to_owned();
         let reader = tables.bulk_read(move |tables| RowReader::open(tables, &name)).await?;

@@ -61,6 +61,7 @@ impl KeyValueTables {
             }
             found => found,
         });
+        names.extend(self.deferred.stores_with_values());
         names.extend(found.await?);
         names.sort_unstable();
         names.dedup();
@@ -83,6 +84,8 @@ impl KeyValueTables {
 
     /// The size of `store`.
     pub async fn size(&self, store: &str) -> Result<StoreSize, StoreReadError> {
+        // A full disk must not fail the listing of all stores. The size then lacks the newest changes.
+        _ = self.write_deferred(store).await;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let mut size = StoreSize::default();
@@ -110,6 +113,9 @@ impl KeyValueTables {
 
     /// The same without waiting for other readers. Blocks.
     pub fn has_values_now(&self, store: &str) -> Result<bool> {
+        if self.deferred.changes(store).is_some_and(|all| all.values().any(Option::is_some)) {
+            return Ok(true);
+        }
         crate::state::Database::read_again(|| {
             let Some(table) = self.values(store)? else { return Ok(false) };
             match table.range::<(&str, &str, &str)>((store, "", "")..)?.next() {
@@ -121,6 +127,7 @@ impl KeyValueTables {
 
     /// The rows that come after a key, as many as fit in one part; none after the last.
     pub async fn rows_after(&self, store: &str, after: Option<KeyOf>) -> Result<Vec<Row>> {
+        self.write_deferred(store).await?;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
@@ -145,6 +152,7 @@ impl KeyValueTables {
 
     /// The rows of the first of `keys`, as many as fit in one part.
     pub async fn rows_of(&self, store: &str, keys: Vec<KeyOf>) -> Result<Vec<Row>> {
+        self.write_deferred(store).await?;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
@@ -179,6 +187,7 @@ impl KeyValueTables {
 
     /// Deletes the values of a store, a part at a time.
     pub(super) async fn clear_values(&self, store: &str) -> Result<()> {
+        self.deferred.discard(store).await;
         loop {
             let of = store.to_owned();
             let remove = move |transaction: &WriteTransaction| {

@@ -162,7 +162,7 @@ async fn a_log_is_loaded_as_its_writes_have_left_it() {
     let folder = tempfile::tempdir().unwrap();
     let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
     let own = name("shop/a");
-    let other = name("shop/a-b");
+    let other = ReplicaName { contract: "wattle:sql".into(), ..name("shop/a-b") };
     logs.write(write_of(&other, vec![change(0, 1, 1..=3)]), None).await.unwrap();
     let mut expected = Saved::default();
     // Append, replace the end with less, compact, and jump ahead as after a copy.
@@ -182,6 +182,12 @@ async fn a_log_is_loaded_as_its_writes_have_left_it() {
     assert_eq!(name, other);
     assert_eq!(meta.standing, Standing::Detached { has_data: true, is_restored: true });
     assert_eq!(logs.load(&other.storage).unwrap().entries.len(), 3);
+
+    // The rows of a key-value store are in the same file as its log.
+    logs.write(write_of(&own, vec![change(0, 1, 1..=3)]), None).await.unwrap();
+    logs.detach_all().unwrap();
+    let standing = logs.load(&own.storage).unwrap().meta.standing;
+    assert_eq!(standing, Standing::Detached { has_data: true, is_restored: false });
 }
 
 proptest! {
@@ -363,7 +369,7 @@ fn each_database_that_is_put_back_finds_its_tail() {
 }
 
 #[test]
-fn the_first_eight_tails_that_do_not_fit_are_kept_unchanged() {
+fn all_tails_that_do_not_fit_are_kept_unchanged() {
     let mut node = Node::new();
     let mut tails = Vec::new();
     for _ in 0..10 {
@@ -375,5 +381,5 @@ fn the_first_eight_tails_that_do_not_fit_are_kept_unchanged() {
     }
 
     let kept = |number| fs::read(node.path(&format!("{DATABASE_TAIL}.{number}.damaged"))).ok();
-    assert!((1..=10).filter_map(kept).eq(tails.into_iter().take(8)));
+    assert!((1..=10).filter_map(kept).eq(tails));
 }

@@ -65,11 +65,23 @@ pub(super) struct State {
     pub(super) streamed: usize,
     /// The pages that differ from the samples of a skipped commit, with its index, until a later effect explains that.
     pub(super) unexplained: BTreeMap<u32, u64>,
+    /// The pages that are newer than the file's, each with its checksum. They are all sound, and below `size`.
+    deferred: BTreeMap<u32, (Box<Page>, u64)>,
     pub(super) is_unflushed: bool,
     /// Nothing will read the file after a crash.
     pub(super) is_temporary: bool,
     /// The folders have been synced.
     is_linked: bool,
+}
+
+/// The way in which an effect is applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// The data may be newer than the effect.
+    Replay,
+    Direct,
+    /// Its pages stay in memory until [`DatabaseFile::write_deferred`]. A crash loses them like any that were not synced.
+    Deferred,
 }
 
 /// The position of a page, in bytes.
@@ -107,6 +119,10 @@ impl DatabaseFile {
     pub(super) fn read(&self, state: &State, number: u32, page: &mut Page) -> io::Result<bool> {
         page.fill(0);
         if number >= state.size {
+            return Ok(true);
+        }
+        if let Some(deferred) = state.deferred_page(number) {
+            *page = *deferred;
             return Ok(true);
         }
         let is_complete = match self.file.read_exact_at(page, offset(number)) {
@@ -169,13 +185,13 @@ impl DatabaseFile {
     }
 
     /// Writes a committed effect. Nothing is written unless it [fits](super::fit).
-    pub(super) fn apply(&self, effect: &Effect, is_replay: bool) -> io::Result<()> {
+    pub(super) fn apply(&self, effect: &Effect, mode: Mode) -> io::Result<()> {
         let _meter = self.meter();
-        let mut old = self.check_fit(&effect.changes, is_replay)?;
+        let mut old = self.check_fit(&effect.changes, mode == Mode::Replay)?;
 
         self.mark_unflushed()?;
         let state = &mut *self.state.write();
-        self.change(state, effect, is_replay, &mut old)?;
+        self.change(state, effect, mode, &mut old)?;
         state.is_torn = false;
         state.proposed.pop_front();
         Ok(())
@@ -215,11 +231,13 @@ impl DatabaseFile {
             verified.as_ref().is_err_and(|error| error.kind() == ErrorKind::InvalidData);
         verified?;
 
+        self.write_deferred()?;
         staged.begin_commit()?;
+        let mode = if is_replay { Mode::Replay } else { Mode::Direct };
         let mut unsynced = 0;
         staged.each_part(step.transaction, length, |part| {
             // Views read between the parts, and keep seeing the pages from before.
-            self.change(&mut self.state.write(), part, is_replay, &mut OldPages::default())?;
+            self.change(&mut self.state.write(), part, mode, &mut OldPages::default())?;
             unsynced += part.changes.len();
             if unsynced >= SYNC_PAGES {
                 self.sync_pages()?;
@@ -276,10 +294,10 @@ impl DatabaseFile {
         &self,
         state: &mut State,
         effect: &Effect,
-        is_replay: bool,
+        mode: Mode,
         old: &mut OldPages,
     ) -> io::Result<()> {
-        state.is_replaying |= is_replay;
+        state.is_replaying |= mode == Mode::Replay;
         state.is_torn = true;
         state.unexplained.retain(|number, _| {
             *number < effect.size
@@ -289,7 +307,25 @@ impl DatabaseFile {
         self.resize(state, effect.size)?;
         let runs = effect.changes.chunk_by(|one, next| one.number + 1 == next.number);
         runs.flat_map(|run| run.chunks(MAX_RUN_PAGES))
-            .try_for_each(|run| self.write(state, run, old))
+            .try_for_each(|run| self.write(state, run, mode, old))
+    }
+
+    pub(super) fn deferred_pages(&self) -> usize {
+        self.state.read().deferred.len()
+    }
+
+    /// Writes the deferred pages, without a sync. After a failure, readers still get the rest from memory.
+    pub(super) fn write_deferred(&self) -> io::Result<()> {
+        let _meter = self.meter();
+        let mut state = self.state.write();
+        while let Some(entry) = state.deferred.first_entry() {
+            let at = offset(*entry.key());
+            let (page, checksum) = entry.get();
+            self.file.write_all_at(page.as_slice(), at)?;
+            self.checksums.set(at, std::iter::once(*checksum))?;
+            entry.remove();
+        }
+        Ok(())
     }
 
     /// Makes the applied effects durable.
@@ -299,6 +335,7 @@ impl DatabaseFile {
         if !self.state.read().is_unflushed {
             return Ok(());
         }
+        self.write_deferred()?;
         self.sync_pages()?;
         self.checksums.sync()?;
         let mut state = self.state.write();
@@ -337,7 +374,13 @@ impl DatabaseFile {
     }
 
     /// Writes the changes of consecutive pages.
-    fn write(&self, state: &mut State, run: &[Change], old: &mut OldPages) -> io::Result<()> {
+    fn write(
+        &self,
+        state: &mut State,
+        run: &[Change],
+        mode: Mode,
+        old: &mut OldPages,
+    ) -> io::Result<()> {
         let mut pages = vec![[0; PAGE_BYTES]; run.len()];
         for (change, page) in run.iter().zip(&mut pages) {
             if old.take(change.number, page) {
@@ -349,9 +392,20 @@ impl DatabaseFile {
             }
             change.patch(page);
         }
-        let at = run.first().map_or(0, |first| offset(first.number));
-        self.file.write_all_at(pages.as_flattened(), at)?;
-        self.checksums.set(at, run.iter().map(|change| change.checksum))?;
+
+        // A page that stays damaged belongs in the file, where it is found and mended.
+        let is_sound = |(change, page): (&Change, &Page)| xxh3_64(page) == change.checksum;
+        if mode == Mode::Deferred && run.iter().zip(&pages).all(is_sound) {
+            for (change, page) in run.iter().zip(pages) {
+                state.deferred.insert(change.number, (Box::new(page), change.checksum));
+            }
+        } else {
+            let at = run.first().map_or(0, |first| offset(first.number));
+            self.file.write_all_at(pages.as_flattened(), at)?;
+            self.checksums.set(at, run.iter().map(|change| change.checksum))?;
+            run.iter().for_each(|change| _ = state.deferred.remove(&change.number));
+        }
+
         state.overlays.retain(|_, view| {
             run.iter().all(|change| view.share_if_equal(change.number, change.checksum).is_ok())
         });
@@ -370,6 +424,7 @@ impl DatabaseFile {
         // A crash may have left checksums beyond the old end.
         self.checksums.truncate(offset(size.min(state.size)))?;
         self.file.set_len(offset(size))?;
+        state.deferred.retain(|number, _| *number < size);
         state.size = size;
         Ok(())
     }
@@ -386,6 +441,11 @@ impl State {
     /// Whether the file is a database as it was after some transaction.
     pub(super) fn is_settled(&self) -> bool {
         !self.is_replaying && !self.is_torn
+    }
+
+    /// The page `number`, if the file lacks its newest content.
+    pub(super) fn deferred_page(&self, number: u32) -> Option<&Page> {
+        self.deferred.get(&number).map(|(page, _)| &**page)
     }
 
     /// Gives a page that is about to change to the views that share it. One that can't keep it is closed.

@@ -276,6 +276,7 @@ impl History {
             (replica.applied..end).map(|at| (at as u64 + 1, self.log.lock()[at].clone())).collect();
         let is_commit =
             |(_, effect): &(u64, Bytes)| matches!(action(effect), Some(Action::Commit { .. }));
+        replica.machine.defer_writes(self.random.random_bool(0.7));
         for batch in effects.split_inclusive(is_commit) {
             replica.machine.apply(batch.to_vec()).await.unwrap();
             // The commit of a streamed transaction syncs its database.

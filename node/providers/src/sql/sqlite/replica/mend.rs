@@ -43,7 +43,11 @@ impl Store {
         let Some(database) = database.filter(|_| skipped == 0) else { return Ok(Vec::new()) };
 
         let mut page = vec![0; PAGE_BYTES];
-        database.file.read_exact_at(&mut page, extent.offset)?;
+        let number = u32::try_from(extent.offset / PAGE_BYTES as u64).unwrap_or(u32::MAX);
+        match database.state.read().deferred_page(number) {
+            Some(deferred) => page.copy_from_slice(deferred),
+            None => database.file.read_exact_at(&mut page, extent.offset)?,
+        }
         Ok(if xxh3_64(&page) == extent.checksum { page } else { Vec::new() })
     }
 

@@ -12,6 +12,7 @@ use super::staged::STAGED;
 use super::*;
 use crate::replication::Request;
 use crate::sql::Databases;
+use crate::sql::files::CHECKSUMS;
 use crate::sql::sqlite::fixture::{databases, execute, query, value};
 use crate::sql::sqlite::{SqlSnapshot, check_sql_copy, count_rows, repair};
 
@@ -178,6 +179,41 @@ async fn writes_pipeline_and_no_reply_or_page_leaves_a_leader_that_is_deposed() 
     assert!(fs::read(folder(&pair.leader).join(FILE)).unwrap() == before);
     (pair.service, pair.requests) = serve(&pair.leader).await;
     assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(1)));
+}
+
+#[tokio::test]
+async fn deferred_pages_reach_the_files_only_with_a_flush_or_beyond_their_limit() {
+    let mut pair = Pair::new().await;
+    let files = |replica: &SqliteReplica| {
+        [FILE, CHECKSUMS].map(|name| fs::read(folder(replica).join(name)).unwrap())
+    };
+    let before = [files(&pair.leader), files(&pair.follower)];
+    pair.leader.defer_writes(true);
+    pair.follower.defer_writes(true);
+
+    for _ in 0..20 {
+        pair.execute(INSERT).await.unwrap();
+    }
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 21);
+    assert_eq!(damage(&pair.follower.store.folder).unwrap(), 0);
+    assert!([files(&pair.leader), files(&pair.follower)] == before);
+
+    // After a crash, no tool takes the old file for the whole store, and the log completes it.
+    pair.follower = SqliteReplica::new(&pair.follower.store.folder);
+    assert!(folder(&pair.follower).join(UNFLUSHED).exists());
+    pair.follower.open(false).await.unwrap();
+    pair.follower.apply(pair.log.clone()).await.unwrap();
+    pair.follower.caught_up().await.unwrap();
+    pair.leader.flush().await.unwrap();
+    assert!(files(&pair.leader) != before[0] && files(&pair.leader)[0] == files(&pair.follower)[0]);
+
+    for _ in 0..10 {
+        pair.execute(&insert_blobs(3, 100_000)).await.unwrap();
+        let deferred = pair.leader.store.databases()[0].deferred_pages();
+        assert!((1..=MAX_DEFERRED_PAGES).contains(&deferred), "{deferred}");
+    }
+    pair.leader.flush().await.unwrap();
+    assert!(files(&pair.leader)[0] == files(&pair.follower)[0]);
 }
 
 #[tokio::test]
