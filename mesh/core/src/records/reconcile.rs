@@ -15,7 +15,6 @@ use wattle_contracts::control::{
 };
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::record::Hlc;
-use wattle_contracts::trust::UnixMillis;
 
 use super::peer_progress::{NO_ROOT, PROOF_ROOT, Parts, Standing};
 use super::ranges::{self, Element};

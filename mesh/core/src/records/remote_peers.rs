@@ -122,6 +122,6 @@ impl Records {
         if !lines.is_empty() {
             self.metered.differs(now, from);
         }
-        self.want(now, wall, from, lines, out);
+        self.want((now, wall), from, lines, false, out);
     }
 }
