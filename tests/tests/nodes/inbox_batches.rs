@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 use wattle_tests::manifest::ManifestText;
+use wattle_tests::node::{counts, meet};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode};
+use wattle_tests::{TestMesh, TestNode, Up};
 
 /// A message that uses up one attempt is parked. The auditor has no inbox, so it books each copy of a reply.
 const MANIFEST: &str = r#"app = "chain"
@@ -162,4 +163,38 @@ async fn a_handler_sees_nothing_that_an_earlier_one_has_left_on_the_connection()
         publish(&node, &[book("a"), last_rowid.into(), shadow.into(), book("b")]).await;
     }
     has_booked(&node, "books", "a 0 b").await;
+}
+
+#[tokio::test]
+async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
+    let mesh = TestMesh::new().await;
+    let [shop, front, back] =
+        Up::start_all(["shop", "front", "back"].map(|it| mesh.node(it))).await;
+    meet(&[&shop, &front, &back], PATIENCE).await;
+    let run_handler_on = async |names: &str, nodes: &[&TestNode]| {
+        let placed =
+            format!("wasm = \"clerk.wasm\"\non = {{ name = {names} }}\nreplicas = \"all\"");
+        let manifest = ManifestText::new(MANIFEST).with("wasm = \"OFFICE.wasm\"", &placed);
+        let manifest = manifest.on("component.till", "shop").on("provider.shop", "shop");
+        let manifest = manifest.on("provider.books", "back").write(&mesh, "chain.toml").await;
+        shop.run(&manifest, "chain/till", &shop).await;
+        shop.sees_running("chain/office", nodes).await;
+    };
+
+    // A sender keeps to the first node that it has used.
+    run_handler_on(r#""front""#, &[&front]).await;
+    sql(&shop, "books", CREATE).await;
+    publish(&shop, &[book("first")]).await;
+    counts(&[&front], "messages_handled").await;
+    run_handler_on(r#"["front", "back"]"#, &[&front, &back]).await;
+
+    let sales: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+    publish(&shop, &sales.iter().map(|sale| book(sale)).collect::<Vec<_>>()).await;
+    let expected = format!("first {}", sales.join(" "));
+    eventually("each is booked once, and in order", PATIENCE, async || {
+        let found = sql(&shop, "books", BOOKED).await;
+        holds(found == expected, found)
+    })
+    .await;
+    counts(&[&back], "messages_handled").await;
 }

@@ -4,6 +4,7 @@ mod carried;
 mod cases;
 mod handling;
 mod outages;
+mod referrals;
 mod retention;
 mod schedules;
 mod sites;

@@ -15,8 +15,8 @@ use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
     Action, Bodies, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
-    LogName, MAX_DELIVERED_BODY, Order, Pass, QUESTION_TIMEOUT, SendOutcome, Sending, Settled,
-    Unfit, WRAPPED_DELIVERY_FUNCTION, check_delivery,
+    LogName, MAX_DELIVERED_BODY, Order, QUESTION_TIMEOUT, SendOutcome, Sending, Settled, Unfit,
+    WRAPPED_DELIVERY_FUNCTION, check_delivery,
 };
 
 use super::Messenger;
@@ -191,6 +191,11 @@ impl Messenger {
 
             let publisher = delivery.remembered_as();
             let reply = self.receive(component.clone(), delivery, trace).await;
+            let answered = reply.as_ref().ok();
+            self.refer(
+                sending,
+                answered.and_then(|it| self.referral(&component, &sending.group, it)),
+            );
             return SendOutcome::Answered(reply.unwrap_or_else(|refusal| {
                 self.inner.handler.note_refused(
                     publisher,
@@ -209,21 +214,22 @@ impl Messenger {
             let stopped = Some(DeliveryStop::Failed(Reason::Rejected.with(why)));
             return SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
         }
-        let pass = sending.on_behalf.as_ref().and_then(|origin| origin.pass.as_deref());
         let is_wrapped = !sending.envelopes.is_empty();
         let function = if is_wrapped { WRAPPED_DELIVERY_FUNCTION } else { DELIVERY_FUNCTION };
         let timeout = if sending.asks.is_some() { QUESTION_TIMEOUT } else { DELIVERY_TIMEOUT };
-        self.send_away(to, self.header(&component, function, timeout, trace), delivery, pass).await
+        self.send_away(sending, to, self.header(&component, function, timeout, trace), delivery)
+            .await
     }
 
     async fn send_away(
         &self,
+        sending: &Sending,
         to: NodeId,
         header: CallHeader,
         mut delivery: Delivery,
-        pass: Option<&Pass>,
     ) -> SendOutcome {
         let mesh = &self.inner.mesh;
+        let pass = sending.on_behalf.as_ref().and_then(|origin| origin.pass.as_deref());
         // A direct connection authenticates the sender, so only relayed deliveries are signed.
         let mut signed = None;
         let payload = |through_another: bool| {
@@ -238,7 +244,8 @@ impl Messenger {
         let answer = mesh.call_made(to, header, payload, None).await;
         let lost = |why: &dyn Display| SendOutcome::Lost(format!("{}: {why}", to.short()));
         let receipt = match answer {
-            Ok(reply) => wire::decode::<Receipt>(&reply.payload),
+            Ok(reply) => wire::decode_first::<Receipt>(&reply.payload)
+                .map(|(receipt, rest)| (receipt, wire::decode(rest).ok())),
             // It is an error for the sake of the receiver's audit log, and concerns only this subject.
             Err(error) if Reason::Unverified.matches(&error.message) => {
                 let stopped = Some(DeliveryStop::Busy(error.message));
@@ -247,7 +254,8 @@ impl Messenger {
             Err(error) => return lost(&error),
         };
         match receipt {
-            Ok(receipt) if signed.is_none_or(|of| receipt.is_signed_by(to, &of)) => {
+            Ok((receipt, referral)) if signed.is_none_or(|of| receipt.is_signed_by(to, &of)) => {
+                self.refer(sending, referral);
                 SendOutcome::Answered(receipt.reply)
             }
             Ok(_) => {
@@ -255,6 +263,12 @@ impl Messenger {
                 lost(&"the relayed response is not signed by that node")
             }
             Err(error) => lost(&error),
+        }
+    }
+
+    fn refer(&self, sending: &Sending, referral: Option<NodeId>) {
+        if let Some(node) = referral.map(|node| self.inner.mesh.first(node)) {
+            self.outbox().0.refer(sending, node);
         }
     }
 

@@ -176,6 +176,11 @@ pub trait MessageHandler: Send + Sync + 'static {
         Arc::default()
     }
 
+    /// The other node that serves `store`, if this one knows it.
+    fn serving_node(&self, _store: &ComponentId) -> Option<NodeId> {
+        None
+    }
+
     /// Records a refusal of something that the node `from` has sent in a bundle. That of a call is recorded with the call.
     fn note_refused(&self, _from: NodeId, _target: &str, _error: &CallError) {}
 

@@ -12,11 +12,12 @@ use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{BatchOutcome, InboxEntry, MessageRequestError};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
-use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::outbox::request::handler_failure;
 use wattle_mesh_core::outbox::{LogName, inbox_entry};
 use wattle_mesh_net::{DeliveredMessage, LogState, MessageHandler};
 use wattle_node_local::timestamp;
+use wattle_node_providers::replication::ReplicaAccess;
 use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::{Actor, CallContext, IncomingMessage, ReplySlot};
 
@@ -70,6 +71,18 @@ impl MessageHandler for LocalHandlers {
 
     fn desired(&self) -> Arc<DesiredState> {
         self.router.upgrade().map(|router| router.state.desired()).unwrap_or_default()
+    }
+
+    fn serving_node(&self, store: &ComponentId) -> Option<NodeId> {
+        let router = self.router.upgrade()?;
+        let desired = router.state.desired();
+        let Ok(Target::Provider(spec)) = desired.target(store) else { return None };
+        let node = match router.providers.access(store, spec.replication_mode()) {
+            ReplicaAccess::Here(_) => None,
+            ReplicaAccess::Elsewhere => router.providers.replicas().last_leader(store),
+            ReplicaAccess::Unreplicated => spec.node,
+        };
+        node.filter(|node| *node != router.state.id())
     }
 
     fn note_refused(&self, from: NodeId, target: &str, error: &CallError) {

@@ -89,6 +89,11 @@ impl ReplicaHost {
         Err(CallError::unprocessed(ErrorKind::Unreachable, message))
     }
 
+    /// The node that this one has last found to lead `store`.
+    pub fn last_leader(&self, store: &ComponentId) -> Option<NodeId> {
+        Some(self.locators.of(store).search.borrow().leader()?.node)
+    }
+
     /// Completes once `store` is known to have another leader than `node`. For a call that waits for that one's response.
     pub async fn succeeded(self: &Arc<Self>, store: &ComponentId, node: NodeId) {
         sleep(LeaderCall::OVERDUE).await;
