@@ -93,7 +93,7 @@ async fn play(seed: u64, names: &[&'static str]) {
         let cut = async {
             sleep(selling).await;
             eventually("the commits share their syncs", PATIENCE, async || {
-                holds(is_replicated || has_marked_log(&tills[0].data()), "no log is marked")
+                holds(is_replicated || sync_mark(&tills[0].data()).is_some(), "no log is marked")
             })
             .await;
             // Paused first, so that no node sees its disk fail.
@@ -114,7 +114,7 @@ async fn play(seed: u64, names: &[&'static str]) {
             has_needed_recovery |= if is_replicated {
                 data.join("state.redb.tail").exists()
             } else {
-                has_marked_log(&data)
+                sync_mark(&data).is_some()
             };
         }
         for at in hit {
@@ -150,11 +150,12 @@ fn drop_replicas(manifest: &Path) {
     fs::write(manifest, kept.join("\n")).unwrap();
 }
 
-/// Whether a file at or below `path` is an SQLite log whose commits were sharing their syncs.
-pub(crate) fn has_marked_log(path: &Path) -> bool {
+/// The mark of an SQLite log at or below `path` whose commits were sharing their syncs.
+pub(crate) fn sync_mark(path: &Path) -> Option<[u8; 16]> {
+    let mut mark = [0; 16];
     match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().any(|entry| has_marked_log(&entry.path())),
-        Err(_) => getxattr(path, "user.wattle.synced", &mut [0_u8; 16]).is_ok(),
+        Ok(entries) => entries.flatten().find_map(|entry| sync_mark(&entry.path())),
+        Err(_) => getxattr(path, "user.wattle.synced", &mut mark).ok().map(|_| mark),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Transactions that share the syncs of a database on another node.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::Path;
 use std::pin::pin;
@@ -13,7 +14,7 @@ use wattle_tests::requirement::programs;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, slow_disk};
 
-use crate::power_cuts::has_marked_log;
+use crate::power_cuts::sync_mark;
 
 const MANIFEST: &str = r#"app = "shop"
 
@@ -55,7 +56,7 @@ async fn a_caller_on_another_node_runs_ahead_of_a_sync_and_reveals_nothing_befor
 
     let data = server.data().to_owned();
     for is_synced in [true, false] {
-        hold_shared_syncs(&till, &data, &hold).await;
+        hold_shared_syncs(&till, &data, &hold, &format!("held-sale-{is_synced}")).await;
         let names = ["first", "second"].map(|name| format!("{name}-sale-{is_synced}"));
         let [first, second] = &names;
 
@@ -82,8 +83,8 @@ async fn a_caller_on_another_node_runs_ahead_of_a_sync_and_reveals_nothing_befor
     }
 }
 
-/// Sells until the commits share their syncs, and then keeps those from completing.
-async fn hold_shared_syncs(till: &TestNode, data: &Path, hold: &Path) {
+/// Sells until the commits share their syncs, and then keeps that of the sale `name` from completing.
+async fn hold_shared_syncs(till: &TestNode, data: &Path, hold: &Path, name: &str) {
     let sales = ["begin; INSERT INTO sales VALUES (NULL); commit"; 20].join("; ");
     let caller = || async {
         loop {
@@ -91,15 +92,24 @@ async fn hold_shared_syncs(till: &TestNode, data: &Path, hold: &Path) {
         }
     };
     let held = async {
-        eventually("the syncs are shared", PATIENCE, async || {
-            holds(has_marked_log(data), "no log is marked")
+        // Commits leave their syncs to the thread only once that has synced the first mark.
+        let last = Cell::new(None);
+        eventually("the mark advances", PATIENCE, async || {
+            let mark = sync_mark(data);
+            let earlier = last.replace(mark);
+            holds(earlier.is_some() && mark.is_some() && mark != earlier, mark)
         })
         .await;
         fs::write(hold, "").unwrap();
 
-        // The thread now waits in a sync, and so can't end.
-        let sale = sell(till, "a-sale-that-is-held");
-        timeout(Duration::from_millis(300), sale).await.unwrap_err();
+        // The thread then waits in a sync, and so can't end.
+        let is_written = eventually("the sale is in the log", PATIENCE, async || {
+            holds(is_logged(data, name), name)
+        });
+        tokio::select! {
+            outcome = sell(till, name) => panic!("{outcome}"),
+            () = is_written => {}
+        }
     };
     tokio::select! {
         _ = join_all((0..CALLERS).map(|_| caller())) => {}
