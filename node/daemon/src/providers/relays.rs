@@ -33,6 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum interval between two reads of new rows. Under load, the commits of that time share one.
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The same if each read sends a batch to a tiebreaker over a metered line. A lone commit is still read at once.
+const METERED_READ_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The least pause after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -203,7 +206,9 @@ async fn relay(
     loop {
         let mut failure = None;
         if std::mem::take(&mut has_news) {
-            read_at = Instant::now() + MIN_READ_INTERVAL;
+            let is_metered = providers.replicas.has_metered_tiebreaker(&store);
+            let interval = if is_metered { METERED_READ_INTERVAL } else { MIN_READ_INTERVAL };
+            read_at = Instant::now() + interval;
             match providers.log_names(&store).await {
                 Ok(names) => {
                     if names.is_empty() {
