@@ -21,7 +21,7 @@ use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_v
 use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{LogChecksums, PAGE_BYTES, PageChecksums};
-use super::replica::{LogStart, View};
+use super::replica::{LogIndex, LogStart, View};
 use super::shared_syncs::Deferral;
 
 const NAME: &CStr = c"wattle-checksums";
@@ -51,6 +51,8 @@ pub(super) fn connect(path: &Path) -> Result<Connection> {
 struct Shim {
     base: sqlite3_file,
     role: Role,
+    /// The index of a view's log, while SQLite has it mapped.
+    index: Option<Arc<LogIndex>>,
 }
 
 enum Role {
@@ -120,7 +122,7 @@ unsafe extern "C" fn open_file(
         match role {
             Ok(role) => {
                 let base = sqlite3_file { pMethods: &raw const METHODS };
-                file.cast::<Shim>().write(Shim { base, role });
+                file.cast::<Shim>().write(Shim { base, role, index: None });
                 SQLITE_OK
             }
             Err(code) => {
@@ -185,9 +187,9 @@ forward! {
     file_control = xFileControl(operation: c_int, argument: *mut c_void);
     sector_size = xSectorSize();
     device_characteristics = xDeviceCharacteristics();
-    shm_map = xShmMap(region: c_int, size: c_int, extend: c_int, out: *mut *mut c_void);
+    shm_map_inner = xShmMap(region: c_int, size: c_int, extend: c_int, out: *mut *mut c_void);
     shm_lock = xShmLock(offset: c_int, count: c_int, flags: c_int);
-    shm_unmap = xShmUnmap(delete: c_int);
+    shm_unmap_inner = xShmUnmap(delete: c_int);
 }
 
 /// Version 2 has no memory-mapped reads, which would bypass [`read`].
@@ -212,6 +214,37 @@ static METHODS: sqlite3_io_methods = sqlite3_io_methods {
     xFetch: None,
     xUnfetch: None,
 };
+
+unsafe extern "C" fn shm_map(
+    file: *mut sqlite3_file,
+    region: c_int,
+    size: c_int,
+    extend: c_int,
+    out: *mut *mut c_void,
+) -> c_int {
+    // SAFETY: see the module's comment. A region consists of atomics, so SQLite may write it, and it lives until `shm_unmap`.
+    unsafe {
+        let Role::View(view) = role(file) else {
+            return shm_map_inner(file, region, size, extend, out);
+        };
+        // This opens the file that has the locks, and leaves it empty.
+        let code = shm_map_inner(file, 0, size, 0, out);
+        if code == SQLITE_OK {
+            let index = (*file.cast::<Shim>()).index.get_or_insert_with(|| view.open_index());
+            let start = index.region(region as usize, size as usize, extend != 0);
+            out.write(start.map_or(ptr::null_mut(), |start| start.cast_mut().cast()));
+        }
+        code
+    }
+}
+
+unsafe extern "C" fn shm_unmap(file: *mut sqlite3_file, delete: c_int) -> c_int {
+    // SAFETY: see the module's comment.
+    unsafe {
+        (*file.cast::<Shim>()).index = None;
+        shm_unmap_inner(file, delete)
+    }
+}
 
 unsafe extern "C" fn shm_barrier(file: *mut sqlite3_file) {
     // SAFETY: the inner file is open.

@@ -24,10 +24,7 @@ use super::view::{View, closed};
 use crate::sql::sqlite::checksums::PAGE_BYTES;
 use crate::sql::sqlite::log::{FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
 
-/// The size of each of the two copies of the header of the log's index.
-const INDEX_HEADER_BYTES: usize = 48;
-
-/// The attempts to read that header while a writer is between its copies, and the pause after each.
+/// The attempts to read the header of the log's index while a writer is between its copies, and the pause after each.
 const INDEX_ATTEMPTS: usize = 100_000;
 const INDEX_PAUSE: Duration = Duration::from_micros(50);
 
@@ -216,16 +213,11 @@ fn frame_offset(frame: u32) -> u64 {
 
 /// The number of frames that readers see, from the header of the log's index.
 fn committed_frames(view: &View) -> io::Result<u32> {
-    let index = File::open(view.side_file("-shm"))?;
-    let mut copies = [[0; INDEX_HEADER_BYTES]; 2];
     for _ in 0..INDEX_ATTEMPTS {
-        match index.read_exact_at(copies.as_flattened_mut(), 0) {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
-            read => read?,
-        }
-        let [first, second] = &copies;
-        if first == second {
-            return Ok(first.as_chunks().0.get(4).map_or(0, |word| u32::from_ne_bytes(*word)));
+        // Under the lock, so that no new connection gets an index that only this keeps alive.
+        let frames = view.index.lock().upgrade().ok_or(ErrorKind::NotFound)?.committed_frames();
+        if let Some(frames) = frames {
+            return Ok(frames);
         }
         std::thread::sleep(INDEX_PAUSE);
     }

@@ -197,6 +197,10 @@ async fn deferred_pages_reach_the_files_only_with_a_flush_or_beyond_their_limit(
     assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 21);
     assert_eq!(damage(&pair.follower.store.folder).unwrap(), 0);
     assert!([files(&pair.leader), files(&pair.follower)] == before);
+    // The kernel would write a mapped index of the view's log.
+    let entries = fs::read_dir(folder(&pair.leader)).unwrap().map(|entry| entry.unwrap().path());
+    let indexes: Vec<_> = entries.filter(|path| path.to_string_lossy().ends_with("-shm")).collect();
+    assert!(matches!(&indexes[..], [index] if fs::read(index).unwrap().len() < PAGE_BYTES));
 
     // After a crash, no tool takes the old file for the whole store, and the log completes it.
     pair.follower = SqliteReplica::new(&pair.follower.store.folder);

@@ -17,6 +17,7 @@ use wattle_node_local::data_dir::open_private;
 
 use super::effect::Page;
 use super::file::{DatabaseFile, offset};
+use super::log_index::LogIndex;
 use super::log_start::LogStart;
 use super::overlay::Overlay;
 use super::recorder::Recorder;
@@ -34,6 +35,8 @@ pub(in crate::sql::sqlite) struct View {
     pub(super) id: u64,
     pub(super) database: Arc<DatabaseFile>,
     pub(in crate::sql::sqlite) log: LogStart,
+    /// Alive while a connection uses it.
+    pub(super) index: Mutex<Weak<LogIndex>>,
     path: PathBuf,
     /// The inode of the file that was created at `path`.
     inode: u64,
@@ -59,7 +62,8 @@ impl View {
         state.overlays.insert(id, overlay);
         drop(state);
         let log = LogStart::default();
-        let view = Arc::new(Self { id, database, log, path, inode, was_settled, recorder });
+        let index = Mutex::default();
+        let view = Arc::new(Self { id, database, log, index, path, inode, was_settled, recorder });
         VIEWS.lock().insert(id, Arc::downgrade(&view));
         Ok(view)
     }
@@ -84,6 +88,14 @@ impl View {
     /// The path that SQLite opens.
     pub(in crate::sql::sqlite) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The index of its log, which is empty unless another connection holds it.
+    pub(in crate::sql::sqlite) fn open_index(&self) -> Arc<LogIndex> {
+        let mut shared = self.index.lock();
+        let index = shared.upgrade().unwrap_or_default();
+        *shared = Arc::downgrade(&index);
+        index
     }
 
     /// The path of one of SQLite's files beside the view.
