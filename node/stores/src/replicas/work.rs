@@ -135,6 +135,10 @@ impl ReplicaHost {
                 return Err(BackendError::Damaged("it is catching up after a repair".into()));
             }
             Work::Checksum(cursor, size) => {
+                // A comparison is about the data on the disks. If this fails, the next flush reports it.
+                if cursor.is_empty() {
+                    _ = machine.flush().await;
+                }
                 let read = self.with_mending(group, || machine.read(cursor.clone(), size)).await;
                 let Piece { effect, next } = read?;
                 let sum = Digest::of(&effect).as_bytes().first_chunk().copied().unwrap_or_default();
