@@ -19,7 +19,9 @@ use wattle_contracts::trust::UnixMillis;
 
 pub use self::locations::{HOME_IS_GONE, REPLICAS_ARE_UNKNOWN, by_store, locate_stores};
 pub use self::quorum::Quorum;
-pub use self::store_status::{ReplicaTrouble, StoreStatus, VoterCondition};
+pub use self::store_status::{
+    MemberData, ReplicaTrouble, StoreStatus, VoterCondition, holds_only_copy,
+};
 use crate::membership::NodeStatus;
 use crate::outcomes::FailingHandlers;
 use crate::rights::BoundLabels;

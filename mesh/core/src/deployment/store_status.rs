@@ -132,6 +132,27 @@ impl StoreStatus {
     }
 }
 
+/// What is known of the data of a store's member.
+#[derive(Debug, Clone, Copy)]
+pub struct MemberData {
+    /// Its node.
+    pub node: NodeId,
+    /// Whether it counts for the quorum.
+    pub is_voter: bool,
+    /// Whether it has all the data; `None` if its node has not responded.
+    pub has_data: Option<bool>,
+}
+
+/// Whether `node` is the only voter among the `members` of a store, and each learner is known to lack the data.
+///
+/// If that replica is damaged, it can give no learner a copy, and no learner can take over. It must then be repaired in place,
+/// without the learners.
+pub fn holds_only_copy(node: NodeId, members: impl IntoIterator<Item = MemberData>) -> bool {
+    members.into_iter().all(|one| {
+        if one.node == node { one.is_voter } else { !one.is_voter && one.has_data == Some(false) }
+    })
+}
+
 /// The meaning of a failure that a node announces for a store. It travels as text, which only this type interprets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaTrouble {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use wattle_contracts::consensus::Lineage;
 use wattle_mesh_core::consensus::{KnownNode, Replica, Standing};
+use wattle_mesh_core::deployment::{MemberData, holds_only_copy};
 use wattle_mesh_core::stores::Candidates;
 use wattle_mesh_core::time::Time;
 
@@ -214,10 +215,10 @@ impl World {
     fn repair_only_voter(&mut self) -> Option<&'static str> {
         let node = (0..NODES).find(|number| {
             let node = &self.nodes[*number];
-            let is_only_voter =
-                |it: &Replica| it.is_leader() && it.membership().voters().count() == 1;
+            let has_only_copy =
+                |it: &Replica| it.is_leader() && holds_only_copy(node.id, self.member_data(it));
             node.data.is_damaged
-                && node.replica().is_some_and(is_only_voter)
+                && node.replica().is_some_and(has_only_copy)
                 && self.fits(*number, false)
         })?;
         if self.nodes[node].replica()?.membership().members.len() > 1 {
@@ -235,6 +236,17 @@ impl World {
         self.choose(node, |replica, choice| replica.accept_files(now, choice)).then_some(())?;
         self.operator.declare(shape, self.operator.on);
         Some(FOUNDED_ANEW)
+    }
+
+    /// What the members of `leader` respond when they are asked for their status.
+    fn member_data(&self, leader: &Replica) -> Vec<MemberData> {
+        let has_data = |replica: &Replica| replica.status().is_some_and(|it| it.has_data);
+        let members = leader.membership().members.iter().map(|one| MemberData {
+            node: one.node,
+            is_voter: one.is_voter,
+            has_data: self.nodes[number_of(one.node)].replica().map(has_data),
+        });
+        members.collect()
     }
 
     fn await_write(&mut self, when: &str) -> Checked {

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::deployment::{MemberData, holds_only_copy};
 use wattle_node_api::{Findings, ReplicaSet};
 use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::StampMismatch;
@@ -152,16 +153,13 @@ impl StoreAdmin {
     async fn discard_replica(self: &Arc<Self>, replica: &LocalReplica) -> Result<()> {
         let (LocalReplica { instance, storage, .. }, me) = (replica, self.state.id());
         let set = self.replica_set(instance).await.context("its store is not declared")?;
-        // A damaged only voter can give no learner a copy, and no learner can take over.
-        let has_only_copy = set.members.iter().all(|one| {
-            if one.node == me {
-                one.voter
-            } else {
-                one.reachable && !one.voter && one.log.is_none()
-            }
+        let members = set.members.iter().map(|one| MemberData {
+            node: one.node,
+            is_voter: one.voter,
+            has_data: one.reachable.then_some(one.log.is_some()),
         });
         ensure!(
-            !has_only_copy,
+            !holds_only_copy(me, members),
             "no other replica of {instance} has its data: apply the app with `replicas = 1`, no tiebreaker and \
              `--wait 0`, repeat the repair, and then declare the other replicas again"
         );
