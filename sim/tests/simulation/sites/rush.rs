@@ -129,14 +129,16 @@ fn when_shops_return_together_the_work_of_the_office_grows_linearly_and_that_of_
     let returns: Vec<Return> =
         sizes.split(',').map(|shops| return_after(outage, shops.parse().unwrap())).collect();
 
-    // The bytes for each shop differ by more than a quarter even between 8 and 10 shops.
     let few = &returns[0];
     for many in &returns[1..] {
         for count in [|work: Work| work.bytes, |work: Work| work.steps] {
             let per_shop = |of: &Return| count(of.office) / of.shops;
-            assert!(per_shop(many) * 2 < per_shop(few) * 3, "{few:?}, then {many:?}");
-            assert!(count(many.till) * 2 < count(few.till) * 3, "{few:?}, then {many:?}");
-            assert!(count(many.busiest_till) < 2 * count(few.busiest_till), "{few:?}, {many:?}");
+            assert!(per_shop(many) * 10 < per_shop(few) * 11, "{few:?}, then {many:?}");
+            assert!(count(many.till) * 10 < count(few.till) * 11, "{few:?}, then {many:?}");
+            assert!(
+                count(many.busiest_till) * 2 < count(few.busiest_till) * 3,
+                "{few:?}, {many:?}"
+            );
         }
     }
 }
