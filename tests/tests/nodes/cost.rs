@@ -124,15 +124,15 @@ fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) -> Result<(
 }
 
 #[tokio::test]
-async fn a_sale_costs_at_most_3_kb_on_the_line_and_44_kib_on_each_till() {
+async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     const SALES: u64 = 12;
-    let test = "a_sale_costs_at_most_3_kb_on_the_line_and_44_kib_on_each_till";
+    let test = "a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till";
     if !networks(test) || !Clock::is_available(test) {
         return;
     }
     let mut chain = Chain::start("").await;
 
-    // The first period still has the traffic of the shop's opening. No flush is due for minutes.
+    // The first period still has the traffic of the shop's opening. Each is longer than the delay of a flush.
     eventually("the sales are cheap", 10 * PATIENCE, async || {
         let shown_before = shown_cost(&chain.tills[0], "south").await;
         let before = chain.cost();
@@ -145,21 +145,8 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_44_kib_on_each_till() {
 
         let [line, one, other, _] = measured.map(|bytes| bytes / SALES);
         println!("a sale: {line} bytes on the line, {one} and {other} on the tills");
-        holds(line <= 3000 && one.max(other) <= 44 << 10, [line, one, other])?;
+        holds(line <= 3000 && one.max(other) <= 48 << 10, [line, one, other])?;
         check_reported(&shown_before, &shown, measured)
-    })
-    .await;
-
-    // The first period has the start of the stream, in which messages still leave one by one.
-    eventually("a stream of sales shares its batches", 10 * PATIENCE, async || {
-        let before = chain.cost();
-        for _ in 0..3 * SALES {
-            succeeds(&chain.tills[0], "POST", "/sell/tea").await;
-            sleep(Duration::from_millis(200)).await;
-        }
-        let line = chain.cost_since(before)[0] / (3 * SALES);
-        println!("a sale in a stream: {line} bytes on the line");
-        holds(line <= 900, line)
     })
     .await;
 

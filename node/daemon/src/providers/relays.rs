@@ -33,11 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum interval between two reads of new rows. Under load, the commits of that time share one.
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The interval to which that doubles during a stream of commits, if each read sends a batch over a metered line.
-const MAX_READ_INTERVAL: Duration = Duration::from_secs(4);
-
-/// The wait for a commit that ends a stream. The next commit is read at once.
-const STREAM_GAP: Duration = Duration::from_millis(500);
+/// The same if each read sends a batch to a tiebreaker over a metered line. A lone commit is still read at once.
+const METERED_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The least pause after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
@@ -205,18 +202,13 @@ async fn relay(
     let mut problem: Option<String> = None;
     let mut has_news = true;
     let mut read_at = Instant::now();
-    let mut read_interval = MIN_READ_INTERVAL;
     let mut poll_at = None;
     loop {
         let mut failure = None;
         if std::mem::take(&mut has_news) {
-            let is_stream = read_at.elapsed() < STREAM_GAP;
-            read_interval = if is_stream && providers.replicas.has_metered_tiebreaker(&store) {
-                MAX_READ_INTERVAL.min(2 * read_interval)
-            } else {
-                MIN_READ_INTERVAL
-            };
-            read_at = Instant::now() + read_interval;
+            let is_metered = providers.replicas.has_metered_tiebreaker(&store);
+            let interval = if is_metered { METERED_READ_INTERVAL } else { MIN_READ_INTERVAL };
+            read_at = Instant::now() + interval;
             match providers.log_names(&store).await {
                 Ok(names) => {
                     if names.is_empty() {

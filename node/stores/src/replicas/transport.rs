@@ -41,9 +41,6 @@ const COMPRESSED_BYTES: RangeInclusive<usize> = 384..=2 * BATCH_BYTES;
 /// The maximum number of batches that a node has not acknowledged.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// The same over a metered line. If that is slow, messages then gather here, and are compressed together.
-const MAX_METERED_IN_FLIGHT: usize = 2;
-
 /// The timeout of a batch, and the rate in bytes per second at which a large one gets more time.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SLOWEST_LINE: u64 = 4000;
@@ -215,8 +212,6 @@ async fn deliver(
     let (mut calls, mut idle) = (FuturesUnordered::new(), Box::pin(sleep(IDLE_TIME)));
     let mut was_used = false;
     loop {
-        let has_room = calls.len() < MAX_METERED_IN_FLIGHT
-            || calls.len() < MAX_IN_FLIGHT && !is_metered(&state, node);
         tokio::select! {
             biased;
             Some(reply) = calls.next() => {
@@ -224,7 +219,7 @@ async fn deliver(
                     host.receive_response(node, &payload);
                 }
             }
-            first = queue.recv(), if has_room => {
+            first = queue.recv(), if calls.len() < MAX_IN_FLIGHT => {
                 let Some(first) = first else { return };
                 let (mut bytes, mut batch) = (first.size(), vec![first]);
                 while bytes < BATCH_BYTES && let Ok(next) = queue.try_recv() {
@@ -250,11 +245,6 @@ async fn deliver(
             }
         }
     }
-}
-
-/// Whether the way to the node whose first key was `node` is metered.
-pub(super) fn is_metered(state: &NodeState, node: NodeId) -> bool {
-    state.mesh().is_some_and(|mesh| mesh.is_metered(mesh.present(node)))
 }
 
 /// Whether `node` is at another site, and reads compressed batches, and those whose route names a store.

@@ -135,9 +135,12 @@ impl ReplicaHost {
                 return Err(BackendError::Damaged("it is catching up after a repair".into()));
             }
             Work::Checksum(cursor, size) => {
-                // A comparison is about the data on the disks. If this fails, the next flush reports it.
-                if cursor.is_empty() {
-                    _ = machine.flush().await;
+                // A comparison is about the data on the disks. The read mends damage, and the next flush tries again.
+                if cursor.is_empty()
+                    && let Err(error) = machine.flush().await
+                    && !matches!(error, BackendError::Damaged(_))
+                {
+                    return Err(error);
                 }
                 let read = self.with_mending(group, || machine.read(cursor.clone(), size)).await;
                 let Piece { effect, next } = read?;

@@ -558,15 +558,17 @@ async fn an_effect_that_does_not_match_a_database_leaves_it_whole() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_files_are_deleted_acknowledges_no_write() {
-    for suffix in ["", "-shm"] {
+async fn a_leader_whose_files_are_deleted_acknowledges_no_write_that_its_follower_lacks() {
+    // The `-shm` file has only locks, which outlast its name.
+    for (suffix, error, rows) in [("", Some(SqlErrorKind::Unavailable), 2), ("-shm", None, 3)] {
         let mut pair = Pair::new().await;
         pair.execute(INSERT).await.unwrap();
         let files = fs::read_dir(folder(&pair.leader)).unwrap().map(|entry| entry.unwrap().path());
         for file in files.filter(|file| file.to_str().unwrap().ends_with(suffix)) {
             fs::remove_file(file).unwrap();
         }
-        assert_eq!(pair.execute(INSERT).await, Err(SqlErrorKind::Unavailable), "{suffix}");
+        assert_eq!(pair.execute(INSERT).await.err(), error, "{suffix}");
+        assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), rows, "{suffix}");
     }
 }
 
