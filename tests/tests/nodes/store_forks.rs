@@ -442,9 +442,17 @@ async fn a_leader_whose_disk_hangs_gives_up_the_lead() {
         holds(answer.as_ref().is_ok_and(|answer| answer.code == Some(0)), answer)
     })
     .await;
+    // Its followers are a majority, so that write may not have needed its disk.
+    eventually("the leader gives up", 2 * PATIENCE, async || {
+        let write = other.verb(["sql", STORE, "INSERT INTO sales VALUES (2)"]);
+        let answer = timeout(Duration::from_secs(8), write).await;
+        let log = nodes[leader].process().log();
+        let has_written = answer.is_ok_and(|answer| answer.code == Some(0));
+        holds(has_written && log.contains("the leader's disk does not respond"), log)
+    })
+    .await;
 
     drop(frozen);
-    nodes[leader].has_logged("the leader's disk does not respond").await;
     listed(other, "the former leader has caught up", |store| is_whole(store, 3)).await;
 }
 

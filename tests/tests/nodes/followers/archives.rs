@@ -189,7 +189,10 @@ async fn changes_that_fail_their_checksums_become_a_gap_and_the_history_begins_a
     sell(&till, 2, LARGE).await;
     let during = now().await;
     eventually("the journal has the sale", PATIENCE, async || {
-        let size = files_in(&till.data().join("followers/journals"))[0].metadata().unwrap().len();
+        // Its first file comes with a flush.
+        let journals = till.data().join("followers/journals");
+        let files = if journals.exists() { files_in(&journals) } else { Vec::new() };
+        let size = files.first().map_or(0, |file| file.metadata().unwrap().len());
         holds(size as usize > LARGE / 2 + LARGE, size)
     })
     .await;
