@@ -18,12 +18,6 @@ const BATCH_ENTRIES: usize = 4096;
 const FLUSH_DELAY: Duration = Duration::from_secs(15);
 const FLUSH_BYTES: usize = 8 << 20;
 
-/// The delay while the effects are small, and other voters have them too. A flush costs a disk as much as five lone commits.
-const LONG_FLUSH_DELAY: Duration = Duration::from_secs(600);
-
-/// Effects are small until they have this fraction of the [log's size](MAX_LOG_BYTES), which is 1 MiB.
-const SMALL_LOG_DIVISOR: usize = 64;
-
 /// The delay for data that was not flushed since it was opened or copied.
 const SHORT_FLUSH_DELAY: Duration = Duration::from_millis(500);
 
@@ -404,15 +398,12 @@ impl Replica {
 
     fn flush_delay(&self) -> Duration {
         let data = &self.data;
-        let is_small = data.unflushed_bytes < data.max_log_bytes / SMALL_LOG_DIVISOR;
         if data.unflushed_bytes >= FLUSH_BYTES {
             Duration::ZERO
         } else if data.is_stopping || data.hurried_until.is_some() {
             HURRIED_FLUSH_DELAY
         } else if !data.has_flushed {
             SHORT_FLUSH_DELAY
-        } else if is_small && self.may_defer_writes() {
-            LONG_FLUSH_DELAY
         } else {
             FLUSH_DELAY
         }

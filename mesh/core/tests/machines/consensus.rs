@@ -321,10 +321,8 @@ fn an_idle_replica_has_saved_its_last_commit_and_flushes_early_on_request() {
 #[test]
 fn a_leader_whose_failing_flush_holds_up_its_commits_takes_no_more() {
     let mut group = Group::new();
-    group.write();
     group.nodes[0].is_disk_full = true;
-    group.nodes[0].replica.hurry_flush(group.now);
-    group.run_for_a_minute();
+    group.write();
 
     for ticket in [2, 3] {
         group.nodes[0].replica.propose(group.now, ticket, Bytes::from_static(&[2, 2]));
@@ -334,35 +332,11 @@ fn a_leader_whose_failing_flush_holds_up_its_commits_takes_no_more() {
 }
 
 #[test]
-fn lone_writes_share_a_flush_for_ten_minutes_unless_they_are_large_or_have_no_other_voter() {
-    // The flushes of the leader during an hour with a write every 30 seconds.
-    let flushes = |mut group: Group, bytes: usize| {
-        let mut applied = vec![group.nodes[0].saved.meta.applied];
-        for ticket in 0..120 {
-            group.nodes[0].replica.propose(group.now, ticket, vec![1; bytes].into());
-            for millis in [10, 10, 10, 1000, 50, 15_000, 13_920] {
-                group.now = group.now.plus(Duration::from_millis(millis));
-                (0..9).for_each(|turn| group.poll(turn % 3));
-                applied.push(group.nodes[0].saved.meta.applied);
-            }
-        }
-        assert_eq!(group.done.len(), 120);
-        applied.dedup();
-        applied.len() - 1
-    };
-
-    assert_eq!(flushes(Group::new(), 1500), 5);
-    assert_eq!(flushes(Group::new(), 400 << 10), 40);
-
-    let mut alone = Group::founded_with(|nodes| placement(&nodes[..1]));
-    alone.run_for_a_minute();
-    assert_eq!(flushes(alone, 1500), 120);
-}
-
-#[test]
 fn a_log_that_is_restored_with_its_data_supplies_the_writes_that_were_not_flushed() {
     let mut group = Group::new();
-    group.write();
+    let before = group.nodes[0].saved.meta.commit;
+    group.nodes[0].replica.propose(group.now, 1, Bytes::from_static(&[1, 2]));
+    group.run_until(|group| group.nodes[0].saved.meta.commit > before);
     let node = &mut group.nodes[0];
     assert!(node.saved.meta.applied < node.saved.meta.commit);
 

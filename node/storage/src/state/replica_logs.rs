@@ -231,7 +231,7 @@ impl ReplicaLogs {
                 let row = table.get(&*key)?.context("a replica has disappeared")?;
                 let Head::V1 { name, mut meta, last } = wire::decode(row.value())?;
                 drop(row);
-                // Rows are in this database, and after a crash they may lack minutes of the log. Files are copied separately.
+                // Rows are in this database, and after a crash they may lack seconds of the log. Files are copied separately.
                 match ProviderKind::embedded(&name.contract) {
                     Some(ProviderKind::KeyValue) => meta.mark_restored_with_log(),
                     _ => meta.mark_restored(),

@@ -79,14 +79,6 @@ impl World {
         if !self.wait(|world| world.now.since(world.last_activity) >= SILENCE)? {
             return Err("the idle store is not silent".into());
         }
-
-        // The last flush is minutes away, which would take longer to simulate than the faults.
-        let now = self.now;
-        for number in 0..NODES {
-            self.with_replica(number, |replica| replica.hurry_flush(now));
-            self.poll(number)?;
-        }
-        self.run_for(STEP)?;
         self.check_data()
     }
 
