@@ -132,7 +132,7 @@ impl StoreStatus {
     }
 }
 
-/// What is known of the data of a store's member.
+/// The vote and the data of a store's member, as far as they are known.
 #[derive(Debug, Clone, Copy)]
 pub struct MemberData {
     /// Its node.

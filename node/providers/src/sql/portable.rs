@@ -22,7 +22,7 @@ thread_local! {
     static CAPTURE: Cell<Capture> = const { Cell::new(Capture::Off) };
 }
 
-/// What this thread does with a portable call that it wakes.
+/// This thread's handling of a portable call that it wakes.
 #[derive(Default)]
 enum Capture {
     /// Wakes its task.

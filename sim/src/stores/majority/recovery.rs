@@ -238,7 +238,7 @@ impl World {
         Some(FOUNDED_ANEW)
     }
 
-    /// What the members of `leader` respond when they are asked for their status.
+    /// The status of each member of `leader`, as its node would report it.
     fn member_data(&self, leader: &Replica) -> Vec<MemberData> {
         let has_data = |replica: &Replica| replica.status().is_some_and(|it| it.has_data);
         let members = leader.membership().members.iter().map(|one| MemberData {
