@@ -12,6 +12,7 @@ mod import_mark;
 mod list;
 mod merging;
 mod outside;
+mod reader;
 mod receive;
 mod replica;
 mod resume;
@@ -33,7 +34,8 @@ use wattle_contracts::provider::{
 use self::deferred::DeferredStores;
 use self::guard::{Guard, Held};
 use self::list::Marks;
-use self::rows::{RowReader, RowWriter, WriteChecks, now_millis, open_if_exists};
+use self::reader::RowReader;
+use self::rows::{RowWriter, WriteChecks, now_millis, open_if_exists};
 use super::{Database, ProviderFiles};
 use crate::cost::for_store;
 
@@ -164,7 +166,8 @@ impl KeyValueTables {
 
     async fn run(&self, store: String, request: KeyValueRequest) -> Result<KeyValueReply> {
         use KeyValueOperation as Op;
-        if !matches!(request.operation, Op::Open) {
+        // A replica that was closed may have left some.
+        if request.operation.is_write() {
             self.write_deferred(&store).await?;
         }
 
@@ -194,7 +197,7 @@ impl KeyValueTables {
 
     /// Writes the [deferred] changes of `store`, if it is a replica and has any.
     async fn write_deferred(&self, store: &str) -> Result<()> {
-        if self.deferred.changes(store).is_none_or(|changes| changes.is_empty()) {
+        if self.deferred.changes(store).is_none() {
             return Ok(());
         }
         Box::pin(ReplicaRows::new(self.clone(), store).write_after_deferred(Vec::new())).await
@@ -220,33 +223,21 @@ impl KeyValueTables {
         bucket: &str,
         operation: &KeyValueOperation,
     ) -> Result<KeyValueReply> {
-        let name = (store, bucket, operation.key().map_or("", String::as_str));
-        let mut current = None;
-        if let Some(rows) = RowReader::open(self, store)?
-            && let Some(found) = rows.values.get(name)?
-        {
-            let is_needed = matches!(operation, KeyValueOperation::Get(_));
-            let value = if is_needed { found.value().to_vec() } else { Vec::new() };
-            current = Some(StoredValue { value, expires_at_millis: rows.deadline(name)? });
-        }
+        let key = operation.key().map_or("", String::as_str);
+        let current = RowReader::open(self, store)?.get(bucket, key)?;
         Ok(operation.clone().apply(current, self.read_at_millis.unwrap_or_else(now_millis)).0)
     }
 
     /// Fails as soon as the values exceed the limit, so that memory stays bounded.
     fn get_many(&self, store: &str, bucket: &str, keys: &[String]) -> Result<KeyValueReply> {
-        let Some(rows) = RowReader::open(self, store)? else {
-            return Ok(KeyValueReply::Values(vec![None; keys.len()]));
-        };
+        let rows = RowReader::open(self, store)?;
         let mut values = Vec::with_capacity(keys.len());
         let mut bytes = 0;
         for key in keys {
-            let Some(value) = rows.live((store, bucket, key))? else {
-                values.push(None);
-                continue;
-            };
-            bytes += value.value().len();
+            let live = rows.get(bucket, key)?.filter(|stored| rows.is_live(stored));
+            bytes += live.as_ref().map_or(0, |stored| stored.value.len());
             KeyValueRequest::check_values(bytes).map_err(Error::msg)?;
-            values.push(Some((key.clone(), value.value().to_vec())));
+            values.push(live.map(|stored| (key.clone(), stored.value)));
         }
         Ok(KeyValueReply::Values(values))
     }

@@ -179,10 +179,28 @@ async fn deferred_writes_leave_the_database_alone_and_every_reader_sees_them() {
     ] {
         assert_eq!(commit(store.handle(request(operation)), &mut log).await.0, expected);
     }
-    assert!(!is_written("the first") && !is_written("the third"));
-
     let (keys, _) = commit(store.handle(request(Op::ListKeys(None))), &mut log).await;
     assert_eq!(keys, KeyValueReply::Keys(["a", "d", "f", "g"].map(Into::into).into(), None));
+    let some = Op::GetMany(["b", "f", "g"].map(Into::into).into());
+    let values =
+        vec![None, Some(("f".into(), "old".into())), Some(("g".into(), "the third".into()))];
+    assert_eq!(
+        commit(store.handle(request(some)), &mut log).await.0,
+        KeyValueReply::Values(values)
+    );
+
+    let [tables, expected] = [&fixture.tables, &plain.tables];
+    assert_eq!(tables.size("a/one").await.unwrap(), expected.size("a/one").await.unwrap());
+    assert_eq!(
+        tables.rows_after("a/one", None).await.unwrap(),
+        expected.rows_after("a/one", None).await.unwrap()
+    );
+    let mut snapshot = tables.snapshot("a/one").await.unwrap();
+    let keys = std::iter::from_fn(|| snapshot.next_key().unwrap()).map(|((_, key), _)| key);
+    assert_eq!(keys.collect::<Vec<_>>(), ["a", "d", "f", "g"]);
+    // So none of them needs room on the disk.
+    assert!(!is_written("the first") && !is_written("the third"));
+
     apply(5, &[("a", Some("the fourth"))]).await;
     assert!(!is_written("the fourth"));
     machine.flush().await.unwrap();

@@ -1,7 +1,7 @@
 //! The changes of `majority` replicas that are applied, and wait in memory for the next flush. Their logs have them.
 //!
-//! A commit of the database costs many pages, however little it changes. Reads of single keys and of a replica's pieces add
-//! these changes to the rows. Any other read of a store has them written first.
+//! A commit of the database costs many pages, however little it changes. [Readers](super::reader) add these changes to the
+//! rows, so they work on a full disk too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,9 +50,26 @@ impl DeferredStores {
         Arc::clone(self.0.lock().entry(store.to_owned()).or_default())
     }
 
-    /// The changes of `store`. Take them before reading its rows: they leave the memory only once those have them.
+    /// The changes of `store`, if it has any. Take them before reading its rows: they leave the memory only once those have them.
     pub(super) fn changes(&self, store: &str) -> Option<Arc<Changes>> {
-        Some(Arc::clone(&self.get(store)?.waiting.lock().changes))
+        let changes = Arc::clone(&self.get(store)?.waiting.lock().changes);
+        (!changes.is_empty()).then_some(changes)
+    }
+
+    /// A snapshot of the database from `read`, with the changes of `store` at that moment. Earlier ones would hide newer rows.
+    pub(super) fn beside<T>(
+        &self,
+        store: &str,
+        read: impl Fn() -> Result<T>,
+    ) -> Result<(T, Option<Arc<Changes>>)> {
+        loop {
+            // Without any, the rows are a state of the store, whatever is deferred meanwhile.
+            let Some(changes) = self.changes(store) else { return Ok((read()?, None)) };
+            let snapshot = read()?;
+            if self.changes(store).is_some_and(|now| Arc::ptr_eq(&now, &changes)) {
+                return Ok((snapshot, Some(changes)));
+            }
+        }
     }
 
     /// The stores that have a value here, and so perhaps none in the database.
@@ -98,12 +115,23 @@ impl Deferred {
         write: impl FnOnce(Vec<Change>) -> F,
     ) -> Result<()> {
         let _turn = self.turn.lock().await;
-        let own = Changes::clone(&self.waiting.lock().changes);
-        if !own.is_empty() || !later.is_empty() {
-            write(own.into_iter().chain(later).collect()).await?;
-            *self.waiting.lock() = Waiting::default();
+        let own = Arc::clone(&self.waiting.lock().changes);
+        if own.is_empty() {
+            return if later.is_empty() { Ok(()) } else { write(later).await };
         }
-        Ok(())
+
+        // A reader may see the written rows while it still gets these, so they must not be older.
+        let all: Changes = Changes::clone(&own).into_iter().chain(later).collect();
+        let rows = all.clone().into_iter().collect();
+        self.waiting.lock().changes = Arc::new(all);
+        let written = write(rows).await;
+
+        let mut waiting = self.waiting.lock();
+        match written {
+            Ok(()) => *waiting = Waiting::default(),
+            Err(_) => waiting.changes = own,
+        }
+        written
     }
 }
 

@@ -1,14 +1,13 @@
 //! Listing the keys of a bucket, or of a whole store, page by page.
 
 use std::collections::VecDeque;
-use std::ops::Bound;
 
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 
 use super::guard::KeyOf;
-use super::rows::RowReader;
+use super::reader::RowReader;
 use super::transfer::following;
 use super::{KeyValueTables, StoreReadError};
 
@@ -68,29 +67,26 @@ impl KeyValueTables {
         bucket: &str,
         cursor: Option<u64>,
     ) -> Result<KeyValueReply> {
-        let nothing = KeyValueReply::Keys(Vec::new(), None);
-        let Some(rows) = RowReader::open(self, store)? else { return Ok(nothing) };
+        let rows = RowReader::open(self, store)?;
         let given = cursor.unwrap_or(0);
-        let mark = self.marks.find(store, bucket, given);
-        let (from, mut skip) = match &mark {
-            Some(key) => (Bound::Excluded((store, bucket, key.as_str())), 0),
-            None => (Bound::Included((store, bucket, "")), given),
+        let (first, mut skip) = match self.marks.find(store, bucket, given) {
+            Some(last) => (following(Some(&(bucket.into(), last))), 0),
+            None => ((bucket.into(), String::new()), given),
         };
         let (mut walked, mut read, mut bytes) = (0, 0, 0);
         let mut keys: Vec<String> = Vec::new();
-        for entry in rows.values.range::<(&str, &str, &str)>((from, Bound::Unbounded))? {
-            let (found, value) = entry?;
-            let (its_store, its_bucket, key) = found.value();
-            if (its_store, its_bucket) != (store, bucket) {
+        for row in rows.rows(&first, None)? {
+            let ((its_bucket, key), stored) = row?;
+            if its_bucket != bucket {
                 break;
             }
-            if rows.has_expired((store, bucket, key))? {
+            if !rows.is_live(&stored) {
                 continue;
             }
             if skip > 0 {
                 skip -= 1;
                 walked += 1;
-                read += value.value().len();
+                read += stored.value.len();
                 if walked >= MAX_WALK || read >= MAX_PAGE_BYTES {
                     bail!("the cursor {given} is unknown or has expired: restart the listing");
                 }
@@ -98,15 +94,15 @@ impl KeyValueTables {
             }
             let is_full = keys.len() == KeyValueRequest::MAX_KEYS
                 || bytes + key.len() > PAGE_BYTES
-                || read + value.value().len() > MAX_PAGE_BYTES;
+                || read + stored.value.len() > MAX_PAGE_BYTES;
             if is_full && let Some(last) = keys.last() {
                 let next = given.saturating_add(keys.len() as u64);
                 self.marks.put(store, bucket, next, last);
                 return Ok(KeyValueReply::Keys(keys, Some(next)));
             }
             bytes += key.len();
-            read += value.value().len();
-            keys.push(key.to_owned());
+            read += stored.value.len();
+            keys.push(key);
         }
         Ok(KeyValueReply::Keys(keys, None))
     }
@@ -118,27 +114,23 @@ impl KeyValueTables {
         after: Option<KeyOf>,
     ) -> Result<Vec<KeyOf>, StoreReadError> {
         self.admit(store).await?;
-        self.write_deferred(store).await?;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut keys, mut bytes, mut read) = (Vec::new(), 0, 0);
-            let Some(rows) = RowReader::open(tables, &store)? else { return Ok(keys) };
-            let (bucket, key) = following(after.as_ref());
-            for entry in rows.values.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
-                let (found, value) = entry?;
-                let (of, bucket, key) = found.value();
-                let is_full = keys.len() >= KeyValueRequest::MAX_KEYS
+            let rows = RowReader::open(tables, &store)?;
+            for row in rows.after(after.as_ref())? {
+                if keys.len() >= KeyValueRequest::MAX_KEYS
                     || bytes >= PAGE_BYTES
-                    || read >= MAX_PAGE_BYTES;
-                if of != store || is_full {
+                    || read >= MAX_PAGE_BYTES
+                {
                     break;
                 }
-                if rows.has_expired((of, bucket, key))? {
-                    continue;
+                let ((bucket, key), stored) = row?;
+                if rows.is_live(&stored) {
+                    bytes += bucket.len() + key.len();
+                    read += stored.value.len();
+                    keys.push((bucket, key));
                 }
-                bytes += bucket.len() + key.len();
-                read += value.value().len();
-                keys.push((bucket.to_owned(), key.to_owned()));
             }
             Ok(keys)
         })

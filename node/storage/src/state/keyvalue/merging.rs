@@ -12,7 +12,8 @@ use wattle_contracts::wire;
 use wattle_mesh_core::merge::{Changes, Head, Replica, Stage, Table, name_of, split_name};
 
 use super::expiry::{self, EXPIRIES};
-use super::rows::{RowReader, now_millis, open_if_exists};
+use super::reader::RowReader;
+use super::rows::{now_millis, open_if_exists};
 use super::{KeyValueTables, VALUES, spacer};
 use crate::cost::for_store;
 use crate::state::{Database, catch_damage};
@@ -246,8 +247,7 @@ impl MergeTables {
         let (reader, mut deleted) = (RowReader::open(&self.tables, &self.store)?, Vec::new());
         for name in names {
             let (bucket, key) = split_name(&name)?;
-            let found = reader.as_ref().map(|rows| rows.values.get((&*self.store, bucket, key)));
-            if found.transpose()?.flatten().is_none() {
+            if reader.get(bucket, key)?.is_none() {
                 deleted.push(name);
             }
         }

@@ -1,6 +1,5 @@
 //! The rows of a store that is a `majority` replica, which only its log may change.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
@@ -8,11 +7,11 @@ use redb::{ReadableTable as _, WriteTransaction};
 use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{KeyValueRequest, StoredValue};
 
-use super::deferred::merged;
 use super::expiry::{self, EXPIRIES};
 use super::guard::KeyOf;
 use super::outside::Outside;
-use super::rows::{RowReader, now_millis, open_if_exists};
+use super::reader::RowReader;
+use super::rows::{now_millis, open_if_exists};
 use super::transfer::following;
 use super::{IMPORT_JOURNAL, KeyGap, KeyValueTables, StoreReadError, VALUES, spacer};
 use crate::cost::for_store;
@@ -75,20 +74,8 @@ impl ReplicaRows {
     }
 
     /// The value of a key, even if it has expired.
-    pub fn get(&self, of @ (bucket, key): &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
-        if let Some(change) =
-            self.tables.deferred.changes(&self.store).and_then(|all| all.get(of).cloned())
-        {
-            return Ok(change);
-        }
-
-        let name = (&*self.store, &**bucket, &**key);
-        Ok(Database::read_again(|| {
-            let Some(rows) = RowReader::open(&self.tables, &self.store)? else { return Ok(None) };
-            let Some(value) = rows.values.get(name)? else { return Ok(None) };
-            let expires_at_millis = rows.deadline(name)?;
-            Ok(Some(StoredValue { value: value.value().to_vec(), expires_at_millis }))
-        })?)
+    pub fn get(&self, (bucket, key): &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
+        Ok(Database::read_again(|| RowReader::open(&self.tables, &self.store)?.get(bucket, key))?)
     }
 
     /// Some of the keys that have expired.
@@ -118,30 +105,10 @@ impl ReplicaRows {
     ) -> Result<(Vec<Change>, bool), StoreReadError> {
         let store = Arc::clone(&self.store);
         let read = move |tables: &KeyValueTables| {
-            let deferred = tables.deferred.changes(&store).unwrap_or_default();
             let rows = RowReader::open_range(tables, &store, &range)?;
-            let (bucket, key) = following(range.after.as_ref());
-            let start = Bound::Included((&*store, &*bucket, &*key));
-            let next_store = format!("{store}{}", spacer::SPACER_MARK);
-            let end = match &range.through {
-                Some((bucket, key)) => Bound::Included((&*store, bucket.as_str(), key.as_str())),
-                None => Bound::Excluded((next_store.as_str(), "", "")),
-            };
-            let found = rows.as_ref().map(|it| it.values.range::<(&str, &str, &str)>((start, end)));
-            let stored = found.transpose()?.into_iter().flatten().map(|row| {
-                let (name, value) = row?;
-                let name @ (_, bucket, key) = name.value();
-                let expires_at_millis = rows.as_ref().map_or(Ok(None), |it| it.deadline(name))?;
-                let stored = StoredValue { value: value.value().to_vec(), expires_at_millis };
-                Ok(((bucket.into(), key.into()), stored))
-            });
-            let deferred = deferred.range((bucket.clone(), key.clone())..);
-            let deferred = deferred
-                .take_while(|(key, _)| range.through.as_ref().is_none_or(|last| *key <= last));
-
             let mut changes = Vec::new();
             let mut bytes = 0;
-            for row in merged(stored, deferred) {
+            for row in rows.rows(&following(range.after.as_ref()), range.through.as_ref())? {
                 let ((bucket, key), stored) = row?;
                 if bytes >= size && !changes.is_empty() {
                     return Ok((changes, true));
@@ -209,12 +176,8 @@ impl ReplicaRows {
     /// Reads the pages that `changes` will write. Blocks.
     fn check_pages(&self, changes: &[Change]) -> Result<()> {
         Database::read_again(|| {
-            let Some(rows) = RowReader::open(&self.tables, &self.store)? else { return Ok(()) };
-            changes.iter().try_for_each(|((bucket, key), _)| {
-                let name = (&*self.store, &**bucket, &**key);
-                rows.values.get(name)?;
-                rows.deadline(name).map(drop)
-            })
+            let rows = RowReader::open(&self.tables, &self.store)?;
+            changes.iter().try_for_each(|((bucket, key), _)| rows.check_pages(bucket, key))
         })
     }
 

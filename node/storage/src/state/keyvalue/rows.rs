@@ -1,26 +1,23 @@
-//! Reads and writes the values of a store together with their deadlines.
+//! Writes the values of a store together with their deadlines.
 
 use std::sync::Arc;
 
 use anyhow::Result;
 use redb::{
-    AccessGuard, Key, ReadOnlyTable, ReadTransaction, ReadableTable as _, TableDefinition,
-    TableError, Value, WriteTransaction,
+    Key, ReadOnlyTable, ReadTransaction, ReadableTable as _, TableDefinition, TableError, Value,
+    WriteTransaction,
 };
 use wattle_contracts::provider::StoredValue;
 use wattle_mesh_net::WallClock;
 
 use super::expiry::{self, EXPIRIES, WritableExpiries};
 use super::guard::Guard;
-use super::{KeyGap, KeyValueTables, VALUES, Values, WritableValues, spacer};
+use super::{KeyValueTables, VALUES, WritableValues, spacer};
 use crate::state::catch_damage;
 use crate::state::database::SharedLosses;
 
 /// A store, a bucket and a key.
 pub(super) type Name<'a> = (&'a str, &'a str, &'a str);
-
-/// A value in its page.
-type Found<'a> = AccessGuard<'a, &'static [u8]>;
 
 /// The clock of deadlines.
 pub(super) fn now_millis() -> u64 {
@@ -36,61 +33,6 @@ pub(super) fn open_if_exists<K: Key + 'static, V: Value + 'static>(
         Ok(table) => Ok(Some(table)),
         Err(TableError::TableDoesNotExist(_)) => Ok(None),
         Err(error) => Err(error.into()),
-    }
-}
-
-/// The values and deadlines at one moment.
-pub(super) struct RowReader {
-    pub(super) values: Values,
-    expiries: Option<ReadOnlyTable<&'static str, &'static [u8]>>,
-    read_at_millis: Option<u64>,
-}
-
-impl RowReader {
-    /// Opens the tables for reading `store`; `None` if nothing was written yet. Refused if that store has lost data.
-    pub(super) fn open(tables: &KeyValueTables, store: &str) -> Result<Option<Self>> {
-        Self::open_range(tables, store, &KeyGap::ALL)
-    }
-
-    /// The same for reading only `range`. Refused unless the store's losses are known to be elsewhere.
-    pub(super) fn open_range(
-        tables: &KeyValueTables,
-        store: &str,
-        range: &KeyGap,
-    ) -> Result<Option<Self>> {
-        let check = || {
-            let losses = tables.database.losses().get();
-            let gaps = losses.gaps(store);
-            let may_overlap = gaps.is_empty() || gaps.iter().any(|gap| gap.overlaps(range));
-            if may_overlap { losses.check(store) } else { Ok(()) }
-        };
-
-        // The snapshot lacks the rows of a gap that closes later, and opening the database again may find new losses.
-        check()?;
-        let transaction = tables.database.read()?;
-        check()?;
-
-        let Some(values) = open_if_exists(&transaction, VALUES)? else { return Ok(None) };
-        let expiries = open_if_exists(&transaction, EXPIRIES)?;
-        Ok(Some(Self { values, expiries, read_at_millis: tables.read_at_millis }))
-    }
-
-    pub(super) fn deadline(&self, name: Name<'_>) -> Result<Option<u64>> {
-        self.expiries.as_ref().map_or(Ok(None), |table| expiry::get(table, name))
-    }
-
-    pub(super) fn has_expired(&self, name: Name<'_>) -> Result<bool> {
-        Ok(self
-            .deadline(name)?
-            .is_some_and(|at_millis| at_millis <= self.read_at_millis.unwrap_or_else(now_millis)))
-    }
-
-    /// The value of a key that has not expired.
-    pub(super) fn live(&self, name: Name<'_>) -> Result<Option<Found<'_>>> {
-        match self.values.get(name)? {
-            Some(value) if !self.has_expired(name)? => Ok(Some(value)),
-            _ => Ok(None),
-        }
     }
 }
 

@@ -12,15 +12,15 @@ use anyhow::{Context as _, Result};
 use wattle_contracts::provider::StoredValue;
 use wattle_contracts::wire;
 
-use super::rows::{RowReader, now_millis};
-use super::transfer::{PART_BYTES, PART_ROWS, following};
+use super::reader::RowReader;
+use super::rows::now_millis;
+use super::transfer::{PART_BYTES, PART_ROWS};
 use super::{KeyOf, KeyValueTables, StoreReadError};
 use crate::state::{Database, catch_damage};
 
 /// The keys that a store had at one moment, in order, without those that had expired.
 pub struct KeySnapshot {
     database: Database,
-    store: String,
     /// The rows that are returned next.
     ready: VecDeque<(KeyOf, StoredValue)>,
     /// The temporary file, and the places of the parts in it that follow those rows.
@@ -35,7 +35,6 @@ impl KeyValueTables {
     /// Takes a snapshot of `store`.
     pub async fn snapshot(&self, store: &str) -> Result<KeySnapshot, StoreReadError> {
         self.admit(store).await?;
-        self.write_deferred(store).await?;
         let tables = self.reading_at(self.read_at_millis.unwrap_or_else(now_millis));
         let name = store.to_owned();
         let reader = tables.bulk_read(move |tables| RowReader::open(tables, &name)).await?;
@@ -44,11 +43,10 @@ impl KeyValueTables {
 
         Ok(KeySnapshot {
             database: self.database.clone(),
-            store: store.to_owned(),
             ready: VecDeque::new(),
             spool: None,
             spooled: VecDeque::new(),
-            reader,
+            reader: Some(reader),
             taken: None,
         })
     }
@@ -86,26 +84,18 @@ impl KeySnapshot {
     /// The rows that follow those that were taken; none after the last.
     fn read_part(&self) -> Result<Vec<(KeyOf, StoredValue)>> {
         let Some(reader) = &self.reader else { return Ok(Vec::new()) };
-        let (bucket, key) = following(self.taken.as_ref());
         catch_damage(|| {
             let mut part = Vec::new();
             let mut bytes = 0;
-            for row in
-                reader.values.range::<(&str, &str, &str)>((&*self.store, &*bucket, &*key)..)?
-            {
-                let (name, value) = row?;
-                let name @ (store, bucket, key) = name.value();
-                if store != self.store || part.len() >= PART_ROWS || bytes >= PART_BYTES {
+            for row in reader.after(self.taken.as_ref())? {
+                if part.len() >= PART_ROWS || bytes >= PART_BYTES {
                     break;
                 }
-                if reader.has_expired(name)? {
-                    continue;
+                let ((bucket, key), stored) = row?;
+                if reader.is_live(&stored) {
+                    bytes += bucket.len() + key.len() + stored.value.len();
+                    part.push(((bucket, key), stored));
                 }
-
-                let value = value.value().to_vec();
-                bytes += bucket.len() + key.len() + value.len();
-                let stored = StoredValue { value, expires_at_millis: reader.deadline(name)? };
-                part.push(((bucket.to_owned(), key.to_owned()), stored));
             }
             Ok(part)
         })

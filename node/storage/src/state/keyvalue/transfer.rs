@@ -3,11 +3,12 @@
 use anyhow::Result;
 use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
+use wattle_contracts::provider::StoredValue;
 use wattle_node_local::store_report::StoreSize;
 
 use super::expiry::{self, EXPIRIES};
 use super::guard::KeyOf;
-use super::rows::RowReader;
+use super::reader::RowReader;
 use super::{KeyValueTables, StoreReadError, VALUES, WritableValues, spacer};
 use crate::state::{DamagedPage, catch_damage};
 
@@ -35,6 +36,11 @@ pub struct Row {
 }
 
 impl Row {
+    fn new((bucket, key): KeyOf, stored: Option<StoredValue>) -> Self {
+        let expires_at_millis = stored.as_ref().and_then(|stored| stored.expires_at_millis);
+        Self { bucket, key, value: stored.map(|stored| stored.value), expires_at_millis }
+    }
+
     /// The row's contribution to the size of its store, in bytes.
     pub fn stored(&self) -> u64 {
         let value =
@@ -84,20 +90,13 @@ impl KeyValueTables {
 
     /// The size of `store`.
     pub async fn size(&self, store: &str) -> Result<StoreSize, StoreReadError> {
-        // A full disk must not fail the listing of all stores. The size then lacks the newest changes.
-        _ = self.write_deferred(store).await;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let mut size = StoreSize::default();
-            let Some(table) = tables.values(&store)? else { return Ok(size) };
-            for row in table.range::<(&str, &str, &str)>((&*store, "", "")..)? {
-                let (name, value) = row?;
-                let (of, bucket, key) = name.value();
-                if of != store {
-                    break;
-                }
+            for row in RowReader::open(tables, &store)?.after(None)? {
+                let ((bucket, key), stored) = row?;
                 size.entries += 1;
-                size.bytes += (bucket.len() + key.len() + value.value().len()) as u64;
+                size.bytes += (bucket.len() + key.len() + stored.value.len()) as u64;
             }
             Ok(size)
         })
@@ -127,21 +126,15 @@ impl KeyValueTables {
 
     /// The rows that come after a key, as many as fit in one part; none after the last.
     pub async fn rows_after(&self, store: &str, after: Option<KeyOf>) -> Result<Vec<Row>> {
-        self.write_deferred(store).await?;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            let Some(reader) = RowReader::open(tables, &store)? else { return Ok(rows) };
-            let (bucket, key) = following(after.as_ref());
-            for row in reader.values.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
-                let (name, value) = row?;
-                let (of, bucket, key) = name.value();
-                if of != store || rows.len() >= PART_ROWS || bytes >= PART_BYTES {
+            for row in RowReader::open(tables, &store)?.after(after.as_ref())? {
+                if rows.len() >= PART_ROWS || bytes >= PART_BYTES {
                     break;
                 }
-                let value = Some(value.value().to_vec());
-                let expires_at_millis = reader.deadline((of, bucket, key))?;
-                let row = Row { bucket: bucket.into(), key: key.into(), value, expires_at_millis };
+                let (key, stored) = row?;
+                let row = Row::new(key, Some(stored));
                 bytes += row.bytes();
                 rows.push(row);
             }
@@ -152,7 +145,6 @@ impl KeyValueTables {
 
     /// The rows of the first of `keys`, as many as fit in one part.
     pub async fn rows_of(&self, store: &str, keys: Vec<KeyOf>) -> Result<Vec<Row>> {
-        self.write_deferred(store).await?;
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
@@ -161,14 +153,7 @@ impl KeyValueTables {
                 if bytes >= PART_BYTES {
                     break;
                 }
-                let name = (&*store, &**bucket, &**key);
-                let (value, expires_at_millis) = match &reader {
-                    Some(reader) => (reader.values.get(name)?, reader.deadline(name)?),
-                    None => (None, None),
-                };
-                let value = value.map(|value| value.value().to_vec());
-                let row =
-                    Row { bucket: bucket.clone(), key: key.clone(), value, expires_at_millis };
+                let row = Row::new((bucket.clone(), key.clone()), reader.get(bucket, key)?);
                 bytes += row.bytes();
                 rows.push(row);
             }
