@@ -115,24 +115,11 @@ impl Encoder {
 
     /// Adds the difference between `old` and `new`, if there is one; without `old`, the whole page.
     pub(super) fn add(&mut self, number: u32, old: Option<&Page>, new: &Page, checksum: u64) {
-        let mut ranges: Vec<Range<usize>> = Vec::new();
-        match old {
+        let ranges = match old {
             Some(old) if old == new => return,
-            Some(old) => {
-                let (old, new) = (old.as_chunks::<WORD_BYTES>().0, new.as_chunks::<WORD_BYTES>().0);
-                let mut at = 0;
-                for (old, new) in old.iter().zip(new) {
-                    if old != new || number == 0 && at < HEADER_BYTES {
-                        match ranges.last_mut() {
-                            Some(last) if last.end == at => last.end += WORD_BYTES,
-                            _ => ranges.push(at..at + WORD_BYTES),
-                        }
-                    }
-                    at += WORD_BYTES;
-                }
-            }
-            None => ranges.push(0..new.len()),
-        }
+            Some(old) => changed_ranges(old, new, if number == 0 { HEADER_BYTES } else { 0 }),
+            None => std::iter::once(0..new.len()).collect(),
+        };
         self.0.put_u32(number);
         self.0.put_u64(checksum);
         self.0.put_u16(ranges.iter().map(|range| 4 + range.len() as u16).sum());
@@ -151,4 +138,26 @@ impl Encoder {
     pub(super) fn finish(self) -> Bytes {
         self.0.into()
     }
+}
+
+/// The ranges in which two pages differ, where the first `head` bytes count as different.
+fn changed_ranges(old: &Page, new: &Page, head: usize) -> Vec<Range<usize>> {
+    let mut ranges: Vec<Range<usize>> = Vec::new();
+    let words = old.as_chunks::<WORD_BYTES>().0.iter().zip(new.as_chunks::<WORD_BYTES>().0);
+    for ((old, new), at) in words.zip((0..).step_by(WORD_BYTES)) {
+        if old != new || at < head {
+            match ranges.last_mut() {
+                Some(last) if last.end == at => last.end += WORD_BYTES,
+                _ => ranges.push(at..at + WORD_BYTES),
+            }
+        }
+    }
+
+    // The equal bytes at the ends belong to neighbouring rows, and hardly compress.
+    let differs = |at: &usize| *at < head || old.get(*at) != new.get(*at);
+    for range in &mut ranges {
+        range.start = range.clone().find(differs).unwrap_or(range.start);
+        range.end = range.clone().rfind(differs).map_or(range.end, |last| last + 1);
+    }
+    ranges
 }

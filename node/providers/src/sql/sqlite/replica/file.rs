@@ -67,6 +67,10 @@ pub(super) struct State {
     pub(super) unexplained: BTreeMap<u32, u64>,
     /// The pages that are newer than the file's, each with its checksum. They are all sound, and below `size`.
     deferred: BTreeMap<u32, (Box<Page>, u64)>,
+    /// The checksum of each page that was written since the last sync.
+    unsynced: BTreeMap<u32, u64>,
+    /// The last sync has failed. The kernel then counts those pages as written, so another sync alone would prove nothing.
+    pub(super) has_failed_sync: bool,
     pub(super) is_unflushed: bool,
     /// Nothing will read the file after a crash.
     pub(super) is_temporary: bool,
@@ -240,7 +244,7 @@ impl DatabaseFile {
             self.change(&mut self.state.write(), part, mode, &mut OldPages::default())?;
             unsynced += part.changes.len();
             if unsynced >= SYNC_PAGES {
-                self.sync_pages()?;
+                self.sync()?;
                 unsynced = 0;
             }
             on_progress();
@@ -248,8 +252,7 @@ impl DatabaseFile {
         })?;
 
         // The log may have dropped the parts, so only the staged file could complete a torn database.
-        self.sync_pages()?;
-        self.checksums.sync()?;
+        self.sync()?;
         staged.discard(write)?;
 
         let mut state = self.state.write();
@@ -262,8 +265,11 @@ impl DatabaseFile {
     /// Ends a replay. Returns whether the database has all transactions; otherwise, checks find it damaged from now on.
     pub(super) fn finish_replay(&self) -> io::Result<bool> {
         let mut state = self.state.write();
-        for &number in state.unexplained.keys() {
+        for number in state.unexplained.clone().into_keys() {
             self.checksums.set(offset(number), std::iter::once(LOST_CHECKSUM))?;
+            if number < state.size {
+                state.note_written(number, LOST_CHECKSUM);
+            }
         }
         let is_complete = state.unexplained.is_empty();
         let was_replaying = std::mem::take(&mut state.is_replaying);
@@ -323,7 +329,8 @@ impl DatabaseFile {
             let (page, checksum) = entry.get();
             self.file.write_all_at(page.as_slice(), at)?;
             self.checksums.set(at, std::iter::once(*checksum))?;
-            entry.remove();
+            let (number, (_, checksum)) = entry.remove_entry();
+            state.note_written(number, checksum);
         }
         Ok(())
     }
@@ -336,8 +343,7 @@ impl DatabaseFile {
             return Ok(());
         }
         self.write_deferred()?;
-        self.sync_pages()?;
-        self.checksums.sync()?;
+        self.sync()?;
         let mut state = self.state.write();
         if state.is_settled() {
             fs::remove_file(self.folder.join(UNFLUSHED))?;
@@ -351,8 +357,37 @@ impl DatabaseFile {
         DiskMeter::of_folder(self.folder.parent().unwrap_or(&self.folder))
     }
 
-    fn sync_pages(&self) -> io::Result<()> {
-        if self.state.read().is_temporary { Ok(()) } else { self.file.sync_data() }
+    /// Makes the written pages and their checksums durable. `InvalidData` if an earlier failure has lost some.
+    fn sync(&self) -> io::Result<()> {
+        if self.state.read().is_temporary {
+            return Ok(());
+        }
+        let is_whole = self.repeat_writes()?;
+        let synced = self.file.sync_data().and_then(|()| self.checksums.sync());
+
+        let mut state = self.state.write();
+        state.has_failed_sync = synced.is_err();
+        synced?;
+        state.unsynced.clear();
+        if is_whole { Ok(()) } else { Err(ErrorKind::InvalidData.into()) }
+    }
+
+    /// Writes the pages of a failed sync again. Returns false if the kernel has dropped one, which is damaged from then on.
+    fn repeat_writes(&self) -> io::Result<bool> {
+        let state = self.state.read();
+        if !state.has_failed_sync {
+            return Ok(true);
+        }
+
+        let mut is_whole = true;
+        let mut page = [0; PAGE_BYTES];
+        for (&number, &checksum) in &state.unsynced {
+            self.file.read_exact_at(&mut page, offset(number))?;
+            self.file.write_all_at(&page, offset(number))?;
+            self.checksums.set(offset(number), std::iter::once(checksum))?;
+            is_whole &= xxh3_64(&page) == checksum;
+        }
+        Ok(is_whole || !state.is_settled())
     }
 
     /// Creates [`UNFLUSHED`] durably. Readers do not wait for that.
@@ -403,7 +438,10 @@ impl DatabaseFile {
             let at = run.first().map_or(0, |first| offset(first.number));
             self.file.write_all_at(pages.as_flattened(), at)?;
             self.checksums.set(at, run.iter().map(|change| change.checksum))?;
-            run.iter().for_each(|change| _ = state.deferred.remove(&change.number));
+            for change in run {
+                state.deferred.remove(&change.number);
+                state.note_written(change.number, change.checksum);
+            }
         }
 
         state.overlays.retain(|_, view| {
@@ -424,7 +462,8 @@ impl DatabaseFile {
         // A crash may have left checksums beyond the old end.
         self.checksums.truncate(offset(size.min(state.size)))?;
         self.file.set_len(offset(size))?;
-        state.deferred.retain(|number, _| *number < size);
+        state.deferred.split_off(&size);
+        state.unsynced.split_off(&size);
         state.size = size;
         Ok(())
     }
@@ -446,6 +485,12 @@ impl State {
     /// The page `number`, if the file lacks its newest content.
     pub(super) fn deferred_page(&self, number: u32) -> Option<&Page> {
         self.deferred.get(&number).map(|(page, _)| &**page)
+    }
+
+    fn note_written(&mut self, number: u32, checksum: u64) {
+        if !self.is_temporary {
+            self.unsynced.insert(number, checksum);
+        }
     }
 
     /// Gives a page that is about to change to the views that share it. One that can't keep it is closed.

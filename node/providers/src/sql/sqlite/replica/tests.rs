@@ -221,6 +221,30 @@ async fn deferred_pages_reach_the_files_only_with_a_flush_or_beyond_their_limit(
 }
 
 #[tokio::test]
+async fn pages_that_a_failed_sync_has_lost_are_damaged_and_not_taken_for_durable() {
+    let mut pair = Pair::new().await;
+    pair.follower.flush().await.unwrap();
+    let paths = [FILE, CHECKSUMS].map(|name| folder(&pair.follower).join(name));
+    let [old_pages, old_checksums] = paths.each_ref().map(|path| fs::read(path).unwrap());
+    let database = Arc::clone(&pair.follower.store.databases()[0]);
+
+    // The kernel has kept the pages, and dropped their checksums.
+    pair.execute(INSERT).await.unwrap();
+    fs::write(&paths[1], &old_checksums).unwrap();
+    database.state.write().has_failed_sync = true;
+    pair.follower.flush().await.unwrap();
+    assert_eq!(damage(&pair.follower.store.folder).unwrap(), 0);
+
+    // It has dropped both, so the files agree with each other.
+    pair.execute(INSERT).await.unwrap();
+    fs::write(&paths[0], old_pages).unwrap();
+    fs::write(&paths[1], old_checksums).unwrap();
+    database.state.write().has_failed_sync = true;
+    assert!(matches!(pair.follower.flush().await, Err(BackendError::Damaged(_))));
+    assert!(!pair.follower.store.damaged_pages(&|| false).unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn a_commit_is_proposed_even_if_its_caller_has_given_up() {
     let mut pair = Pair::new().await;
     let service = Arc::clone(&pair.service);
@@ -618,8 +642,16 @@ fn the_encoding_of_an_effect_is_stable() {
     page[17] = 9;
     let mut encoder = Encoder::new("db", 3);
     encoder.add(2, Some(&[0; PAGE_BYTES]), &page, 7);
-    let head = b"\x01\x02db\0\0\0\x03\0\0\0\x02\0\0\0\0\0\0\0\x07\0\x14\0\x10\0\x10";
-    assert_eq!(encoder.finish(), [head, &page[16..32]].concat());
+    let head = b"\x01\x02db\0\0\0\x03\0\0\0\x02\0\0\0\0\0\0\0\x07";
+    let exact = [&head[..], b"\0\x05\0\x11\0\x01\x09"].concat();
+    assert_eq!(encoder.finish(), exact);
+
+    // Wattle 0.3 writes whole words.
+    for encoded in [exact, [&head[..], b"\0\x14\0\x10\0\x10", &page[16..32]].concat()] {
+        let mut patched = [0; PAGE_BYTES];
+        Effect::decode(encoded.into()).unwrap().patch(2, &mut patched);
+        assert!(patched == page);
+    }
 }
 
 #[tokio::test]
