@@ -237,13 +237,12 @@ impl ReplicaHost {
 
     /// Whether the tiebreaker of `store` is behind a metered line.
     pub fn has_metered_tiebreaker(&self, store: &ComponentId) -> bool {
-        let group = self.groups().by_storage.get(store).cloned();
-        let Some((group, mesh)) = group.zip(self.state.mesh()) else { return false };
+        let Some(group) = self.groups().by_storage.get(store).cloned() else { return false };
         let tiebreaker = group.with(|shared| {
             let mut members = shared.status.as_ref()?.members.iter().map(|one| one.member);
             members.find(|one| one.is_tiebreaker)
         });
-        tiebreaker.is_some_and(|one| mesh.is_metered(mesh.present(one.node)))
+        tiebreaker.is_some_and(|one| transport::is_metered(&self.state, one.node))
     }
 
     /// Lets the logs record how far the data has come. A backup that is older there looks like another history than its own.

@@ -41,6 +41,10 @@ const COMPRESSED_BYTES: RangeInclusive<usize> = 384..=2 * BATCH_BYTES;
 /// The maximum number of batches that a node has not acknowledged.
 const MAX_IN_FLIGHT: usize = 16;
 
+/// The least time between two batches on a metered line while several are unacknowledged. On a full line, they would only
+/// queue, and entries compress much better together. It is well below the election timeout.
+const BUSY_LINE_PAUSE: Duration = Duration::from_millis(200);
+
 /// The timeout of a batch, and the rate in bytes per second at which a large one gets more time.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SLOWEST_LINE: u64 = 4000;
@@ -211,7 +215,10 @@ async fn deliver(
 ) {
     let (mut calls, mut idle) = (FuturesUnordered::new(), Box::pin(sleep(IDLE_TIME)));
     let mut was_used = false;
+    let mut pause = Box::pin(sleep(Duration::ZERO));
+    let mut is_paused = false;
     loop {
+        is_paused &= calls.len() > 1;
         tokio::select! {
             biased;
             Some(reply) = calls.next() => {
@@ -219,7 +226,8 @@ async fn deliver(
                     host.receive_response(node, &payload);
                 }
             }
-            first = queue.recv(), if calls.len() < MAX_IN_FLIGHT => {
+            () = &mut pause, if is_paused => is_paused = false,
+            first = queue.recv(), if calls.len() < MAX_IN_FLIGHT && !is_paused => {
                 let Some(first) = first else { return };
                 let (mut bytes, mut batch) = (first.size(), vec![first]);
                 while bytes < BATCH_BYTES && let Ok(next) = queue.try_recv() {
@@ -236,6 +244,11 @@ async fn deliver(
                 let request = request.unwrap_or(Request::Messages(batch));
                 calls.push(call_about(&state, node, payer, request, time));
                 was_used = true;
+
+                is_paused = is_far && bytes < BATCH_BYTES && is_metered(&state, node);
+                if is_paused {
+                    pause.as_mut().reset(Instant::now() + BUSY_LINE_PAUSE);
+                }
             }
             () = &mut idle => {
                 if !std::mem::take(&mut was_used) && calls.is_empty() {
@@ -253,6 +266,11 @@ fn is_far_and_current(state: &NodeState, node: NodeId) -> bool {
     let view = mesh.view();
     let cell_of = |node| view.node(node).map(|node| &node.cell);
     cell_of(mesh.present(node)) != cell_of(state.id()) && state.reads_0_4(node)
+}
+
+/// Whether the line to the node whose first key was `node` is metered.
+pub(super) fn is_metered(state: &NodeState, node: NodeId) -> bool {
+    state.mesh().is_some_and(|mesh| mesh.is_metered(mesh.present(node)))
 }
 
 /// The request with `batch` in compressed form, if that is shorter.
