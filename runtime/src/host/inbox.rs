@@ -248,9 +248,11 @@ impl InboxTransaction {
 
 /// Whether a statement may be a pragma, or create a temporary object. A false alarm only costs a commit.
 fn may_change_connection(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
     let has = |word: &str| {
         let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        words.any(|found| found.eq_ignore_ascii_case(word))
+        // The search is much faster than the split, and nearly always settles it.
+        text.contains(word) && words.any(|found| found == word)
     };
     has("pragma") || (has("create") && (has("temp") || has("temporary")))
 }

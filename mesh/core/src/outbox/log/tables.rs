@@ -252,7 +252,8 @@ fn scan_query(Scan { part, after, limit }: &Scan, has_tables: bool) -> SqlStatem
         }
         Part::All => select("wattle_outbox", "NULL, 0, 0"),
     };
-    query(format!("{rows} ORDER BY position LIMIT $2"), parameters)
+    // With a bare parameter as its limit, SQLite compiles a statement again for each run.
+    query(format!("{rows} ORDER BY position LIMIT $2 + 0"), parameters)
 }
 
 fn write(changes: &Changes) -> Vec<SqlStatement> {
