@@ -9,12 +9,11 @@ use wattle_contracts::control::{
     ElementId, ElementRange, MAX_CONTROL, NOTHING, RangeHashes, RangeTags, RecordMessage,
     RecordPatch,
 };
-use wattle_contracts::id::Digest;
 use wattle_contracts::record::{App, ConfigRecord, Hlc, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::patch::{self, Effort};
-use wattle_mesh_core::records::{Limits, Output, Records, Stored, Write};
+use wattle_mesh_core::records::{Limits, Output, Records, Stored, Write, current_id};
 use wattle_mesh_core::time::Time;
 
 const WALL: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -102,13 +101,8 @@ fn record(number: u64) -> Record {
     Record::sign(&super::member(), key, at, body).unwrap()
 }
 
-fn element_id(record: &Record) -> ElementId {
-    let digest = Digest::of(&wire::encode(&(0_u8, &record.key)).unwrap());
-    ElementId(*digest.as_bytes().first_chunk().unwrap())
-}
-
 fn patch_of(base: &Record, record: &Record) -> RecordPatch {
-    let id = element_id(record);
+    let id = current_id(&record.key).unwrap();
     let [from, to] = [base, record].map(|one| wire::encode(one).unwrap());
     let bytes = patch::make(&from, &to, Effort::Fast).unwrap();
     RecordPatch { id, at: record.version.at, base: Some((id, base.version.at)), bytes }
@@ -150,7 +144,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let key = RecordKey::Config("app-0/web/text".parse().unwrap());
         Record::sign(&super::member(), key, record(0).version.at, body).unwrap()
     };
-    let wanted = vec![(element_id(&large), Some(large.version.at)), (patch.id, None)];
+    let wanted = vec![(current_id(&large.key).unwrap(), Some(large.version.at)), (patch.id, None)];
     let messages = [
         vec![RecordMessage::Patches(vec![patch])],
         vec![

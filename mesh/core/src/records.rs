@@ -82,6 +82,7 @@ pub use leaves::FOREIGN_REPORT_LIFETIME;
 pub use limits::Limits;
 pub use output::{Output, RecordRefusal, Stored, Write};
 pub use scopes::RecordScope;
+pub use set::current_id;
 pub use site_wait::{Arrival, SiteWaitStatus};
 
 use std::collections::{BTreeMap, BTreeSet};

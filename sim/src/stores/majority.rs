@@ -139,6 +139,8 @@ struct World {
     history: History,
     ledger: Ledger,
     schedule: Schedule,
+    /// Whether a backup has the data and its log from one moment, as that of a key-value store does.
+    backups_have_log: bool,
     /// The time of the last message or write.
     last_activity: Time,
     events: u64,
@@ -150,6 +152,7 @@ struct World {
 fn run(schedule: Schedule, seed: u64, mutant: Option<Mutant>) -> Outcome {
     let mut rng = Seeded::new(seed);
     let mut world = World {
+        backups_have_log: seed.is_multiple_of(4),
         now: Time::ZERO,
         mutant,
         queue: Queue::default(),

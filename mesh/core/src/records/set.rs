@@ -78,7 +78,7 @@ pub(super) fn size(record: &Record) -> Result<usize, WireError> {
 }
 
 /// The element id of the current record of a key.
-pub(super) fn current_id(key: &RecordKey) -> Result<ElementId, WireError> {
+pub fn current_id(key: &RecordKey) -> Result<ElementId, WireError> {
     Ok(name(&wire::encode(&(0u8, key))?))
 }
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wattle_contracts::control::RecordMessage;
+use wattle_contracts::control::{RecordMessage, RecordPatch};
 use wattle_contracts::record::{Record, RecordKey, Version};
-use wattle_mesh_core::records::{Stored, Write};
+use wattle_mesh_core::records::{Stored, Write, current_id};
 
 /// The records that a node made durable.
 #[derive(Debug, Default)]
@@ -42,6 +42,9 @@ impl RecordDisk {
     /// Whether each record in `message` is durable: a current one in this or a later version, a superseded one
     /// now or in the past.
     pub(super) fn holds_all(&self, message: &RecordMessage) -> bool {
+        if let RecordMessage::Patches(patches) = message {
+            return patches.iter().all(|patch| self.holds_patched(patch));
+        }
         let (RecordMessage::Push { current, lost } | RecordMessage::Differ { current, lost, .. }) =
             message
         else {
@@ -55,6 +58,11 @@ impl RecordDisk {
             self.lost.contains_key(&of) || self.lost_gone.contains(&of)
         };
         current.iter().all(holds) && lost.iter().all(held_lost)
+    }
+
+    fn holds_patched(&self, patch: &RecordPatch) -> bool {
+        let mut as_new = self.current.values().filter(|kept| kept.version.at >= patch.at);
+        as_new.any(|kept| current_id(&kept.key).is_ok_and(|id| id == patch.id))
     }
 
     /// All stored records.

@@ -208,9 +208,12 @@ impl World {
     pub(super) fn restore(&mut self, number: usize, downtime: Duration) {
         self.restore_image(number, downtime);
         self.nodes[number].records.is_held = true;
-        if !self.is_broken(Mutant::RestoredKeepsVote) {
-            self.nodes[number].saved.meta.mark_restored();
+        if self.is_broken(Mutant::RestoredKeepsVote) {
+            return;
         }
+
+        let meta = &mut self.nodes[number].saved.meta;
+        if self.backups_have_log { meta.mark_restored_with_log() } else { meta.mark_restored() }
     }
 
     pub(super) fn lose_folder(&mut self, number: usize, downtime: Duration) {
