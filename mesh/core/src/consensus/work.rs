@@ -200,6 +200,24 @@ impl Data {
         self.flush_at = Some(now);
     }
 
+    fn note_unflushed(&mut self, now: Time, bytes: usize) {
+        self.unflushed_bytes += bytes;
+        let due = now.plus(self.flush_delay());
+        self.flush_at = Some(self.flush_at.map_or(due, |earlier| earlier.min(due)));
+    }
+
+    fn flush_delay(&self) -> Duration {
+        if self.unflushed_bytes >= FLUSH_BYTES {
+            Duration::ZERO
+        } else if self.is_stopping || self.hurried_until.is_some() {
+            HURRIED_FLUSH_DELAY
+        } else if !self.has_flushed {
+            SHORT_FLUSH_DELAY
+        } else {
+            FLUSH_DELAY
+        }
+    }
+
     /// Flushes soon from now on, so that the node leaves little to replay.
     pub(super) fn note_stop(&mut self, now: Time) {
         self.is_stopping = true;
@@ -337,12 +355,12 @@ impl Replica {
             }
             (Job::Apply { upto, bytes }, _) => {
                 self.data.applied = upto;
-                self.note_unflushed(now, bytes);
+                self.data.note_unflushed(now, bytes);
             }
             (Job::WritePiece, _) => {
                 if let Some((effect, next)) = self.copy.pieces.pop_front() {
                     let is_last = next.is_none();
-                    self.note_unflushed(now, if is_last { FLUSH_BYTES } else { effect.len() });
+                    self.data.note_unflushed(now, if is_last { FLUSH_BYTES } else { effect.len() });
                     self.copy.written = Some(next);
                 }
             }
@@ -357,7 +375,7 @@ impl Replica {
             }
             (Job::Checksum(index), Worked::Checksum(sum, next)) => {
                 self.data.applied = index;
-                self.note_unflushed(now, 0);
+                self.data.note_unflushed(now, 0);
                 self.report_checksum(index, sum, next);
             }
             (Job::SetAside, _) if self.has_old_data() => {
@@ -390,25 +408,6 @@ impl Replica {
         }
     }
 
-    fn note_unflushed(&mut self, now: Time, bytes: usize) {
-        self.data.unflushed_bytes += bytes;
-        let due = now.plus(self.flush_delay());
-        self.data.flush_at = Some(self.data.flush_at.map_or(due, |earlier| earlier.min(due)));
-    }
-
-    fn flush_delay(&self) -> Duration {
-        let data = &self.data;
-        if data.unflushed_bytes >= FLUSH_BYTES {
-            Duration::ZERO
-        } else if data.is_stopping || data.hurried_until.is_some() {
-            HURRIED_FLUSH_DELAY
-        } else if !data.has_flushed {
-            SHORT_FLUSH_DELAY
-        } else {
-            FLUSH_DELAY
-        }
-    }
-
     fn handle_flushed(&mut self, now: Time, first_left: Option<u64>) {
         match self.meta.standing {
             Standing::Copying { .. } => self.save_copy(now),
@@ -431,7 +430,7 @@ impl Replica {
                     self.object(now);
                     self.data.problem = Some(why);
                 } else if first_left.is_some() {
-                    self.note_unflushed(now, 0);
+                    self.data.note_unflushed(now, 0);
                 }
             }
             _ => {}
@@ -548,7 +547,7 @@ impl Replica {
             return Some((Job::Apply { upto, bytes }, Work::Apply(effects)));
         }
         if std::mem::replace(&mut self.data.applied, upto) != upto {
-            self.note_unflushed(now, 0);
+            self.data.note_unflushed(now, 0);
         }
         let (index, cursor) = checksum?;
         Some((Job::Checksum(index), Work::Checksum(cursor, super::verify::PIECE_BYTES)))

@@ -60,10 +60,7 @@ pub(super) struct Queue {
     retries: Retries,
     /// The node to which the messages go.
     node: Option<NodeId>,
-    /// The node to which the last receiver has [referred](super::referral).
-    referral: Option<NodeId>,
-    /// The time until which no delivery begins, so that those in flight end and the queue can follow the referral.
-    drains_until: Option<Time>,
+    referral: Option<Referral>,
     /// The time before which referrals are ignored.
     refers_from: Time,
     /// The time since which the messages' node has been unreachable while messages are in doubt.
@@ -78,6 +75,14 @@ pub(super) struct Queue {
     is_unserved: bool,
     /// Whether the group's site has no members any more.
     is_vacated: bool,
+}
+
+/// The node to which the last receiver has [referred](super::referral).
+#[derive(Debug, Clone, Copy)]
+struct Referral {
+    node: NodeId,
+    /// The time until which no delivery begins, so that those in flight end and the queue can follow it.
+    drains_until: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -129,7 +134,7 @@ impl Queue {
     }
 
     pub(super) fn refer(&mut self, node: NodeId) {
-        self.referral = Some(node);
+        self.referral.get_or_insert(Referral { node, drains_until: None }).node = node;
     }
 
     pub(super) fn push(&mut self, sequence: u64, subject: &Subject, size: usize, on_disk: bool) {

@@ -31,7 +31,8 @@ impl CallRouter {
         target: &ComponentId,
         request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        let (router, target) = (Arc::clone(self), target.clone());
+        let router = Arc::clone(self);
+        let target = target.clone();
         Portable::new(async move { router.http_along(context, &target, None, request).await }).await
     }
 

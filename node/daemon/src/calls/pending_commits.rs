@@ -15,12 +15,11 @@ use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::stores::LeaderCall;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_base::state::upgrade;
-use wattle_node_providers::keyvalue::whole;
 use wattle_node_providers::sql::LinkReply;
 use wattle_runtime::PendingCommits;
 
 use super::CallRouter;
-use super::provider_calls::{encode, wire_error};
+use super::provider_calls::{decode_reply, encode, wire_error};
 
 /// The body that tells the outcome of the `seen` commits of `provider`.
 pub(super) fn outcome_body(provider: ComponentId, seen: &PendingCommits) -> BodyStream {
@@ -37,8 +36,7 @@ impl CallRouter {
     ) -> Result<LinkReply, CallError> {
         // A reply that is too long for one frame has no payload.
         let (body, outcome) = if payload.is_empty() { (body, None) } else { (None, body) };
-        let reply = whole(payload, body).await?;
-        let reply = wire::decode_large(&reply).map_err(|error| wire_error(provider, &error))?;
+        let reply = decode_reply(provider, Reply { payload, body }).await?;
 
         let seen = match (&reply, outcome) {
             (SqlReply::Begun { node, .. }, Some(outcome)) => {

@@ -232,8 +232,7 @@ impl CallRouter {
         request: Bytes,
     ) -> Result<R, CallError> {
         let reply = self.forward(to, link, header, in_parts(request)).await?;
-        let reply = whole(reply.payload, reply.body).await?;
-        wire::decode_large(&reply).map_err(|error| wire_error(&link.to, &error))
+        decode_reply(&link.to, reply).await
     }
 
     /// Refuses a call that names another contract than the `served` one, which could match a wider link.
@@ -353,4 +352,13 @@ pub(super) fn unreadable_request(provider: &ComponentId, error: &WireError) -> C
          {error}"
     );
     CallError::new(ErrorKind::Internal, message)
+}
+
+/// Reads and decodes the reply of another node that serves `provider`.
+pub(super) async fn decode_reply<R: DeserializeOwned>(
+    provider: &ComponentId,
+    Reply { payload, body }: Reply,
+) -> Result<R, CallError> {
+    let reply = whole(payload, body).await?;
+    wire::decode_large(&reply).map_err(|error| wire_error(provider, &error))
 }

@@ -180,8 +180,7 @@ impl Queue {
             if self.busy > 0 || !self.doubt.is_empty() {
                 return self.node;
             }
-            let referral = self.referral.take();
-            self.drains_until = None;
+            let referral = self.referral.take().map(|referral| referral.node);
             if is_stuck {
                 let next = serving.iter().copied().min_by_key(|other| (*other <= node, *other));
                 (self.node, self.away, self.stalled_since) = (next, None, None);
@@ -200,16 +199,12 @@ impl Queue {
 
     /// Whether deliveries in flight keep the queue from following its referral. Forgets one that it should not follow.
     fn is_draining(&mut self, now: Time, group: &Group, reach: &impl Reach) -> bool {
-        let is_usable =
-            |node: &NodeId| now >= self.refers_from && reach.serving(group).contains(node);
-        self.referral = self.referral.filter(is_usable);
-        if self.referral.is_none() {
-            self.drains_until = None;
-            return false;
-        }
+        self.referral
+            .take_if(|it| now < self.refers_from || !reach.serving(group).contains(&it.node));
+        let Some(referral) = &mut self.referral else { return false };
 
-        if now >= *self.drains_until.get_or_insert(now.plus(MAX_DRAIN_TIME)) && self.busy > 0 {
-            (self.referral, self.drains_until) = (None, None);
+        if now >= *referral.drains_until.get_or_insert(now.plus(MAX_DRAIN_TIME)) && self.busy > 0 {
+            self.referral = None;
             self.refers_from = now.plus(REFERRAL_PAUSE);
             return false;
         }
@@ -237,10 +232,9 @@ impl Queue {
         let moves = |since: Option<Time>| Some(since.filter(|_| sends)?.plus(config.move_after));
         let (away, refused) = (moves(self.away), moves(self.refused));
         let held = Some(self.held_until).filter(|_| sends);
-        let all = [later, away, refused, held, self.drains_until]
-            .into_iter()
-            .flatten()
-            .filter(|at| *at > now);
+        let drained = self.referral.and_then(|referral| referral.drains_until);
+        let all =
+            [later, away, refused, held, drained].into_iter().flatten().filter(|at| *at > now);
         all.min()
     }
 }
