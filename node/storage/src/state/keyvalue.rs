@@ -223,8 +223,14 @@ impl KeyValueTables {
         bucket: &str,
         operation: &KeyValueOperation,
     ) -> Result<KeyValueReply> {
-        let key = operation.key().map_or("", String::as_str);
-        let current = RowReader::open(self, store)?.get(bucket, key)?;
+        let key = (bucket.to_owned(), operation.key().cloned().unwrap_or_default());
+        let rows = RowReader::open(self, store)?;
+        let mut current = None;
+        if let Some(found) = rows.find(&key)? {
+            let is_needed = matches!(operation, KeyValueOperation::Get(_));
+            let value = if is_needed { found.bytes().to_vec() } else { Vec::new() };
+            current = Some(StoredValue { value, expires_at_millis: rows.deadline(&key, &found)? });
+        }
         Ok(operation.clone().apply(current, self.read_at_millis.unwrap_or_else(now_millis)).0)
     }
 
@@ -234,10 +240,15 @@ impl KeyValueTables {
         let mut values = Vec::with_capacity(keys.len());
         let mut bytes = 0;
         for key in keys {
-            let live = rows.get(bucket, key)?.filter(|stored| rows.is_live(stored));
-            bytes += live.as_ref().map_or(0, |stored| stored.value.len());
-            KeyValueRequest::check_values(bytes).map_err(Error::msg)?;
-            values.push(live.map(|stored| (key.clone(), stored.value)));
+            let key = (bucket.to_owned(), key.clone());
+            match rows.find(&key)? {
+                Some(found) if !rows.has_expired(&key, &found)? => {
+                    bytes += found.bytes().len();
+                    KeyValueRequest::check_values(bytes).map_err(Error::msg)?;
+                    values.push(Some((key.1, found.bytes().to_vec())));
+                }
+                _ => values.push(None),
+            }
         }
         Ok(KeyValueReply::Values(values))
     }

@@ -10,6 +10,7 @@ use anyhow::Result;
 use parking_lot::Mutex;
 use wattle_contracts::provider::StoredValue;
 
+use super::reader::Found;
 use super::{Change, KeyOf};
 
 /// Maximum size of one store's changes, in bytes.
@@ -137,9 +138,9 @@ impl Deferred {
 
 /// The `stored` rows after the `deferred` changes. Both are in the order of their keys.
 pub(super) fn merged<'a>(
-    stored: impl Iterator<Item = Result<(KeyOf, StoredValue)>>,
+    stored: impl Iterator<Item = Result<(KeyOf, Found<'a>)>>,
     deferred: impl Iterator<Item = (&'a KeyOf, &'a Option<StoredValue>)>,
-) -> impl Iterator<Item = Result<(KeyOf, StoredValue)>> {
+) -> impl Iterator<Item = Result<(KeyOf, Found<'a>)>> {
     let mut stored = stored.peekable();
     let mut deferred = deferred.peekable();
     std::iter::from_fn(move || {
@@ -152,7 +153,7 @@ pub(super) fn merged<'a>(
 
             stored.next_if(|row| row.as_ref().is_ok_and(|(replaced, _)| replaced == key));
             if let Some(value) = change {
-                return Some(Ok((key.clone(), value.clone())));
+                return Some(Ok((key.clone(), Found::Deferred(value))));
             }
         }
     })

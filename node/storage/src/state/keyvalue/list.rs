@@ -76,17 +76,18 @@ impl KeyValueTables {
         let (mut walked, mut read, mut bytes) = (0, 0, 0);
         let mut keys: Vec<String> = Vec::new();
         for row in rows.rows(&first, None)? {
-            let ((its_bucket, key), stored) = row?;
-            if its_bucket != bucket {
+            let (name, found) = row?;
+            if name.0 != bucket {
                 break;
             }
-            if !rows.is_live(&stored) {
+            if rows.has_expired(&name, &found)? {
                 continue;
             }
+            let (_, key) = name;
             if skip > 0 {
                 skip -= 1;
                 walked += 1;
-                read += stored.value.len();
+                read += found.bytes().len();
                 if walked >= MAX_WALK || read >= MAX_PAGE_BYTES {
                     bail!("the cursor {given} is unknown or has expired: restart the listing");
                 }
@@ -94,14 +95,14 @@ impl KeyValueTables {
             }
             let is_full = keys.len() == KeyValueRequest::MAX_KEYS
                 || bytes + key.len() > PAGE_BYTES
-                || read + stored.value.len() > MAX_PAGE_BYTES;
+                || read + found.bytes().len() > MAX_PAGE_BYTES;
             if is_full && let Some(last) = keys.last() {
                 let next = given.saturating_add(keys.len() as u64);
                 self.marks.put(store, bucket, next, last);
                 return Ok(KeyValueReply::Keys(keys, Some(next)));
             }
             bytes += key.len();
-            read += stored.value.len();
+            read += found.bytes().len();
             keys.push(key);
         }
         Ok(KeyValueReply::Keys(keys, None))
@@ -125,11 +126,11 @@ impl KeyValueTables {
                 {
                     break;
                 }
-                let ((bucket, key), stored) = row?;
-                if rows.is_live(&stored) {
-                    bytes += bucket.len() + key.len();
-                    read += stored.value.len();
-                    keys.push((bucket, key));
+                let (key, found) = row?;
+                if !rows.has_expired(&key, &found)? {
+                    bytes += key.0.len() + key.1.len();
+                    read += found.bytes().len();
+                    keys.push(key);
                 }
             }
             Ok(keys)

@@ -247,7 +247,7 @@ impl MergeTables {
         let (reader, mut deleted) = (RowReader::open(&self.tables, &self.store)?, Vec::new());
         for name in names {
             let (bucket, key) = split_name(&name)?;
-            if reader.get(bucket, key)?.is_none() {
+            if reader.find(&(bucket.into(), key.into()))?.is_none() {
                 deleted.push(name);
             }
         }

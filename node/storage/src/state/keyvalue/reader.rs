@@ -15,9 +15,24 @@ use super::transfer::following;
 use super::{KeyGap, KeyOf, KeyValueTables, VALUES, Values};
 
 /// Rows in the order of their keys, even those that have expired.
-pub(super) trait Rows: Iterator<Item = Result<(KeyOf, StoredValue)>> {}
+pub(super) trait Rows<'a>: Iterator<Item = Result<(KeyOf, Found<'a>)>> {}
 
-impl<T: Iterator<Item = Result<(KeyOf, StoredValue)>>> Rows for T {}
+impl<'a, T: Iterator<Item = Result<(KeyOf, Found<'a>)>>> Rows<'a> for T {}
+
+/// A value that is not copied yet.
+pub(super) enum Found<'a> {
+    InPage(AccessGuard<'a, &'static [u8]>),
+    Deferred(&'a StoredValue),
+}
+
+impl Found<'_> {
+    pub(super) fn bytes(&self) -> &[u8] {
+        match self {
+            Self::InPage(value) => value.value(),
+            Self::Deferred(stored) => &stored.value,
+        }
+    }
+}
 
 pub(super) struct RowReader {
     store: String,
@@ -58,40 +73,40 @@ impl RowReader {
     }
 
     /// The value of a key, even if it has expired.
-    pub(super) fn get(&self, bucket: &str, key: &str) -> Result<Option<StoredValue>> {
-        let change = self.deferred.as_ref().and_then(|all| all.get(&(bucket.into(), key.into())));
-        if let Some(change) = change {
-            return Ok(change.clone());
+    pub(super) fn find(&self, key: &KeyOf) -> Result<Option<Found<'_>>> {
+        if let Some(change) = self.deferred.as_ref().and_then(|all| all.get(key)) {
+            return Ok(change.as_ref().map(Found::Deferred));
         }
-
-        let name = (&*self.store, bucket, key);
         let Some(values) = &self.values else { return Ok(None) };
-        values.get(name)?.map(|value| self.stored(name, &value)).transpose()
+        Ok(values.get(self.name(key))?.map(Found::InPage))
+    }
+
+    /// A copy of that.
+    pub(super) fn get(&self, key: &KeyOf) -> Result<Option<StoredValue>> {
+        self.find(key)?.map(|found| self.stored(key, &found)).transpose()
     }
 
     /// The rows that follow a key, or all rows.
-    pub(super) fn after<'a>(&'a self, key: Option<&KeyOf>) -> Result<impl Rows + use<'a>> {
+    pub(super) fn after<'a>(&'a self, key: Option<&KeyOf>) -> Result<impl Rows<'a> + use<'a>> {
         self.rows(&following(key), None)
     }
 
     /// The rows from `first` through `last`. No page beyond them is read.
     pub(super) fn rows<'a>(
         &'a self,
-        first @ (bucket, key): &KeyOf,
+        first: &KeyOf,
         last: Option<&'a KeyOf>,
-    ) -> Result<impl Rows + use<'a>> {
-        let start = Bound::Included((&*self.store, &**bucket, &**key));
+    ) -> Result<impl Rows<'a> + use<'a>> {
+        let start = Bound::Included(self.name(first));
         let next_store = format!("{}{SPACER_MARK}", self.store);
-        let end = match last {
-            Some((bucket, key)) => Bound::Included((&*self.store, &**bucket, &**key)),
-            None => Bound::Excluded((&*next_store, "", "")),
-        };
+        let after_store = Bound::Excluded((&*next_store, "", ""));
+        let end = last.map_or(after_store, |last| Bound::Included(self.name(last)));
 
         let found = self.values.as_ref().map(|values| values.range::<Name<'_>>((start, end)));
         let stored = found.transpose()?.into_iter().flatten().map(|row| {
             let (name, value) = row?;
-            let name @ (_, bucket, key) = name.value();
-            Ok(((bucket.into(), key.into()), self.stored(name, &value)?))
+            let (_, bucket, key) = name.value();
+            Ok(((bucket.into(), key.into()), Found::InPage(value)))
         });
         let deferred = self.deferred.as_ref().map(|all| all.range(first.clone()..));
         let deferred = deferred.into_iter().flatten();
@@ -99,24 +114,35 @@ impl RowReader {
         Ok(merged(stored, deferred))
     }
 
-    /// Whether a value has not expired.
-    pub(super) fn is_live(&self, stored: &StoredValue) -> bool {
-        stored.expires_at_millis.is_none()
-            || stored.is_live(self.read_at_millis.unwrap_or_else(now_millis))
+    /// A copy of the value that was `found` under `key`, with its deadline.
+    pub(super) fn stored(&self, key: &KeyOf, found: &Found<'_>) -> Result<StoredValue> {
+        let expires_at_millis = self.deadline(key, found)?;
+        Ok(StoredValue { value: found.bytes().to_vec(), expires_at_millis })
     }
 
-    /// Reads the pages in which a change of the key would be written.
-    pub(super) fn check_pages(&self, bucket: &str, key: &str) -> Result<()> {
-        let name = (&*self.store, bucket, key);
-        self.values.as_ref().map(|values| values.get(name)).transpose()?;
-        self.deadline(name).map(drop)
+    pub(super) fn deadline(&self, key: &KeyOf, found: &Found<'_>) -> Result<Option<u64>> {
+        match found {
+            Found::InPage(_) => self.written_deadline(key),
+            Found::Deferred(stored) => Ok(stored.expires_at_millis),
+        }
     }
 
-    fn stored(&self, name: Name<'_>, value: &AccessGuard<'_, &[u8]>) -> Result<StoredValue> {
-        Ok(StoredValue { value: value.value().to_vec(), expires_at_millis: self.deadline(name)? })
+    pub(super) fn has_expired(&self, key: &KeyOf, found: &Found<'_>) -> Result<bool> {
+        let deadline = self.deadline(key, found)?;
+        Ok(deadline.is_some_and(|at| at <= self.read_at_millis.unwrap_or_else(now_millis)))
     }
 
-    fn deadline(&self, name: Name<'_>) -> Result<Option<u64>> {
-        self.expiries.as_ref().map_or(Ok(None), |table| expiry::get(table, name))
+    /// Reads the pages in which a change of `key` would be written.
+    pub(super) fn check_pages(&self, key: &KeyOf) -> Result<()> {
+        self.values.as_ref().map(|values| values.get(self.name(key))).transpose()?;
+        self.written_deadline(key).map(drop)
+    }
+
+    fn written_deadline(&self, key: &KeyOf) -> Result<Option<u64>> {
+        self.expiries.as_ref().map_or(Ok(None), |table| expiry::get(table, self.name(key)))
+    }
+
+    fn name<'a>(&'a self, (bucket, key): &'a KeyOf) -> Name<'a> {
+        (&self.store, bucket, key)
     }
 }

@@ -74,8 +74,8 @@ impl ReplicaRows {
     }
 
     /// The value of a key, even if it has expired.
-    pub fn get(&self, (bucket, key): &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
-        Ok(Database::read_again(|| RowReader::open(&self.tables, &self.store)?.get(bucket, key))?)
+    pub fn get(&self, key: &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
+        Ok(Database::read_again(|| RowReader::open(&self.tables, &self.store)?.get(key))?)
     }
 
     /// Some of the keys that have expired.
@@ -109,12 +109,13 @@ impl ReplicaRows {
             let mut changes = Vec::new();
             let mut bytes = 0;
             for row in rows.rows(&following(range.after.as_ref()), range.through.as_ref())? {
-                let ((bucket, key), stored) = row?;
+                let (key, found) = row?;
                 if bytes >= size && !changes.is_empty() {
                     return Ok((changes, true));
                 }
-                bytes += bucket.len() + key.len() + stored.value.len() + ROW_BYTES;
-                changes.push(((bucket, key), Some(stored)));
+                let stored = rows.stored(&key, &found)?;
+                bytes += key.0.len() + key.1.len() + stored.value.len() + ROW_BYTES;
+                changes.push((key, Some(stored)));
             }
             Ok((changes, false))
         };
@@ -177,7 +178,7 @@ impl ReplicaRows {
     fn check_pages(&self, changes: &[Change]) -> Result<()> {
         Database::read_again(|| {
             let rows = RowReader::open(&self.tables, &self.store)?;
-            changes.iter().try_for_each(|((bucket, key), _)| rows.check_pages(bucket, key))
+            changes.iter().try_for_each(|(key, _)| rows.check_pages(key))
         })
     }
 

@@ -91,10 +91,11 @@ impl KeySnapshot {
                 if part.len() >= PART_ROWS || bytes >= PART_BYTES {
                     break;
                 }
-                let ((bucket, key), stored) = row?;
-                if reader.is_live(&stored) {
-                    bytes += bucket.len() + key.len() + stored.value.len();
-                    part.push(((bucket, key), stored));
+                let (key, found) = row?;
+                if !reader.has_expired(&key, &found)? {
+                    let stored = reader.stored(&key, &found)?;
+                    bytes += key.0.len() + key.1.len() + stored.value.len();
+                    part.push((key, stored));
                 }
             }
             Ok(part)

@@ -94,9 +94,9 @@ impl KeyValueTables {
         self.bulk_read(move |tables| {
             let mut size = StoreSize::default();
             for row in RowReader::open(tables, &store)?.after(None)? {
-                let ((bucket, key), stored) = row?;
+                let ((bucket, key), found) = row?;
                 size.entries += 1;
-                size.bytes += (bucket.len() + key.len() + stored.value.len()) as u64;
+                size.bytes += (bucket.len() + key.len() + found.bytes().len()) as u64;
             }
             Ok(size)
         })
@@ -129,11 +129,13 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            for row in RowReader::open(tables, &store)?.after(after.as_ref())? {
+            let reader = RowReader::open(tables, &store)?;
+            for row in reader.after(after.as_ref())? {
                 if rows.len() >= PART_ROWS || bytes >= PART_BYTES {
                     break;
                 }
-                let (key, stored) = row?;
+                let (key, found) = row?;
+                let stored = reader.stored(&key, &found)?;
                 let row = Row::new(key, Some(stored));
                 bytes += row.bytes();
                 rows.push(row);
@@ -149,11 +151,11 @@ impl KeyValueTables {
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
             let reader = RowReader::open(tables, &store)?;
-            for (bucket, key) in keys.iter().take(PART_ROWS) {
+            for key in keys.iter().take(PART_ROWS) {
                 if bytes >= PART_BYTES {
                     break;
                 }
-                let row = Row::new((bucket.clone(), key.clone()), reader.get(bucket, key)?);
+                let row = Row::new(key.clone(), reader.get(key)?);
                 bytes += row.bytes();
                 rows.push(row);
             }
