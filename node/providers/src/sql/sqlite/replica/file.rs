@@ -45,6 +45,8 @@ pub(super) struct DatabaseFile {
     pub(super) state: RwLock<State>,
     /// It is locked before `state`.
     pub(super) staged: Mutex<Staged>,
+    /// Held during a sync, since the kernel reports a failure to only one. It is locked before `state`.
+    syncing: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -105,8 +107,15 @@ impl DatabaseFile {
         let size = u32::try_from(size).map_err(|_| ErrorKind::InvalidData)?;
         let state = State { size, is_unflushed, is_replaying: is_unflushed, ..State::default() };
         let staged = Mutex::new(Staged::open(&folder)?);
-        let opened =
-            Self { name: name.into(), folder, file, checksums, state: state.into(), staged };
+        let opened = Self {
+            name: name.into(),
+            folder,
+            file,
+            checksums,
+            state: state.into(),
+            staged,
+            syncing: Mutex::default(),
+        };
         opened.check_size(&opened.state.read())?;
         Ok(opened)
     }
@@ -357,37 +366,51 @@ impl DatabaseFile {
         DiskMeter::of_folder(self.folder.parent().unwrap_or(&self.folder))
     }
 
-    /// Makes the written pages and their checksums durable. `InvalidData` if an earlier failure has lost some.
+    /// Makes the written pages and their checksums durable. `InvalidData` while an earlier failure has lost some, so that the
+    /// log keeps their effects.
     fn sync(&self) -> io::Result<()> {
         if self.state.read().is_temporary {
             return Ok(());
         }
-        let is_whole = self.repeat_writes()?;
-        let synced = self.file.sync_data().and_then(|()| self.checksums.sync());
+        let _syncing = self.syncing.lock();
+        let lost = self.repeat_writes()?;
+        self.note_sync(self.file.sync_data().and_then(|()| self.checksums.sync()))?;
 
         let mut state = self.state.write();
-        state.has_failed_sync = synced.is_err();
-        synced?;
-        state.unsynced.clear();
-        if is_whole { Ok(()) } else { Err(ErrorKind::InvalidData.into()) }
+        state.has_failed_sync = !lost.is_empty();
+        state.unsynced = lost;
+        if state.has_failed_sync { Err(ErrorKind::InvalidData.into()) } else { Ok(()) }
     }
 
-    /// Writes the pages of a failed sync again. Returns false if the kernel has dropped one, which is damaged from then on.
-    fn repeat_writes(&self) -> io::Result<bool> {
+    /// Makes a mended page durable, while effects may be applied.
+    pub(super) fn sync_mended(&self) -> io::Result<()> {
+        let _syncing = self.syncing.lock();
+        self.note_sync(self.file.sync_data())
+    }
+
+    fn note_sync(&self, synced: io::Result<()>) -> io::Result<()> {
+        synced.inspect_err(|_| self.state.write().has_failed_sync = true)
+    }
+
+    /// Writes the pages of a failed sync again. Returns those that the kernel has dropped, which are damaged from then on.
+    fn repeat_writes(&self) -> io::Result<BTreeMap<u32, u64>> {
         let state = self.state.read();
+        let mut lost = BTreeMap::new();
         if !state.has_failed_sync {
-            return Ok(true);
+            return Ok(lost);
         }
 
-        let mut is_whole = true;
         let mut page = [0; PAGE_BYTES];
         for (&number, &checksum) in &state.unsynced {
             self.file.read_exact_at(&mut page, offset(number))?;
             self.file.write_all_at(&page, offset(number))?;
             self.checksums.set(offset(number), std::iter::once(checksum))?;
-            is_whole &= xxh3_64(&page) == checksum;
+            // During a replay, a page may be newer than its checksum.
+            if xxh3_64(&page) != checksum && !state.is_replaying {
+                lost.insert(number, checksum);
+            }
         }
-        Ok(is_whole || !state.is_settled())
+        Ok(lost)
     }
 
     /// Creates [`UNFLUSHED`] durably. Readers do not wait for that.

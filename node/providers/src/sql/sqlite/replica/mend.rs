@@ -65,6 +65,6 @@ impl Store {
 
         database.file.write_all_at(page, extent.offset)?;
         drop((state, store));
-        database.file.sync_data().map(|()| true)
+        database.sync_mended().map(|()| true)
     }
 }

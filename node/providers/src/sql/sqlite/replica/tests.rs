@@ -240,8 +240,17 @@ async fn pages_that_a_failed_sync_has_lost_are_damaged_and_not_taken_for_durable
     fs::write(&paths[0], old_pages).unwrap();
     fs::write(&paths[1], old_checksums).unwrap();
     database.state.write().has_failed_sync = true;
-    assert!(matches!(pair.follower.flush().await, Err(BackendError::Damaged(_))));
-    assert!(!pair.follower.store.damaged_pages(&|| false).unwrap().is_empty());
+    for _ in 0..2 {
+        assert!(matches!(pair.follower.flush().await, Err(BackendError::Damaged(_))));
+    }
+
+    // Another replica mends them.
+    for extent in pair.follower.store.damaged_pages(&|| false).unwrap() {
+        let page = pair.leader.store.page_for(&extent, 0).unwrap();
+        assert!(pair.follower.store.mend(&extent, &page).unwrap());
+    }
+    pair.follower.flush().await.unwrap();
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 3);
 }
 
 #[tokio::test]
