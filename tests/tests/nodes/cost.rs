@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, interval, sleep};
 use wattle_tests::clock::Clock;
 use wattle_tests::network::Network;
 use wattle_tests::requirement::networks;
@@ -147,6 +147,20 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
         println!("a sale: {line} bytes on the line, {one} and {other} on the tills");
         holds(line <= 3000 && one.max(other) <= 48 << 10, [line, one, other])?;
         check_reported(&shown_before, &shown, measured)
+    })
+    .await;
+
+    // The first period has the start of the stream, in which messages still leave one by one.
+    eventually("a stream of sales shares its batches", 10 * PATIENCE, async || {
+        let before = chain.cost();
+        let mut ticks = interval(Duration::from_millis(200));
+        for _ in 0..3 * SALES {
+            ticks.tick().await;
+            succeeds(&chain.tills[0], "POST", "/sell/tea").await;
+        }
+        let line = chain.cost_since(before)[0] / (3 * SALES);
+        println!("a sale in a stream: {line} bytes on the line");
+        holds(line <= 1100, line)
     })
     .await;
 

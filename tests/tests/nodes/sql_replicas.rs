@@ -78,20 +78,11 @@ async fn restart_and_repair(node: &mut TestNode) {
     node.verb(["store", "repair", STORE, "--yes"]).await.ok();
 }
 
-/// The database files of `nodes`. Recent changes reach them only with a flush, which a comparison of the replicas causes.
-async fn flushed_files(nodes: &[TestNode]) -> Vec<Option<Vec<u8>>> {
-    let files: Vec<_> = nodes.iter().map(file).collect();
-    if files.iter().all(Option::is_some) {
-        nodes[0].verb(["store", "check", "shop"]).await;
-    }
-    nodes.iter().map(file).collect()
-}
-
 /// Waits until all `nodes` are members with the same database.
 async fn identical(nodes: &[TestNode]) {
     eventually("all nodes have the database", PATIENCE, async || {
         let set = replicas(&nodes[0]).await;
-        let files = flushed_files(nodes).await;
+        let files: Vec<_> = nodes.iter().map(file).collect();
         let are_equal = files.iter().all(|file| file.is_some() && *file == files[0]);
         holds(are_equal && set["complete"] == true, set)
     })
@@ -120,9 +111,9 @@ async fn a_database_keeps_its_rows_from_one_replica_to_three_through_a_crash_and
 
     nodes[0].restart().await;
     eventually("the files are identical", PATIENCE, async || {
-        let files = flushed_files(&nodes).await;
-        let sizes: Vec<_> = files.iter().map(|file| file.as_ref().map(Vec::len)).collect();
-        holds(sizes[0] > Some(300_000) && files.iter().all(|file| *file == files[0]), &sizes)
+        let files = nodes.each_ref().map(file);
+        let sizes = files.each_ref().map(|file| file.as_ref().map(Vec::len));
+        holds(sizes[0] > Some(300_000) && files.iter().all(|file| *file == files[0]), sizes)
     })
     .await;
     // Only a replica that knows its replay to be complete can be backed up.

@@ -332,6 +332,30 @@ fn a_leader_whose_failing_flush_holds_up_its_commits_takes_no_more() {
 }
 
 #[test]
+fn writes_share_a_flush_for_fifteen_seconds_unless_they_are_large() {
+    // The flushes of the leader during three minutes with a write every three seconds.
+    let flushes = |bytes: usize| {
+        let mut group = Group::new();
+        let mut applied = vec![group.nodes[0].saved.meta.applied];
+        for ticket in 0..60 {
+            group.nodes[0].replica.propose(group.now, ticket, vec![1; bytes].into());
+            for millis in [10, 10, 10, 1000, 50, 1920] {
+                group.now = group.now.plus(Duration::from_millis(millis));
+                (0..9).for_each(|turn| group.poll(turn % 3));
+                applied.push(group.nodes[0].saved.meta.applied);
+            }
+        }
+        assert_eq!(group.done.len(), 60);
+        applied.dedup();
+        applied.len() - 1
+    };
+
+    let small = flushes(1500);
+    assert!((9..=12).contains(&small), "{small}");
+    assert_eq!(flushes(4 << 20), 30);
+}
+
+#[test]
 fn a_log_that_is_restored_with_its_data_supplies_the_writes_that_were_not_flushed() {
     let mut group = Group::new();
     let before = group.nodes[0].saved.meta.commit;

@@ -41,8 +41,8 @@ const COMPRESSED_BYTES: RangeInclusive<usize> = 384..=2 * BATCH_BYTES;
 /// The maximum number of batches that a node has not acknowledged.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// The least time between two batches on a metered line while several are unacknowledged. On a full line, they would only
-/// queue, and entries compress much better together. It is well below the election timeout.
+/// The pause after a batch of entries on a metered line, while several batches are unacknowledged. On a full line, the next
+/// would only queue, and entries compress much better together. It is well below the election timeout.
 const BUSY_LINE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The timeout of a batch, and the rate in bytes per second at which a large one gets more time.
@@ -118,6 +118,10 @@ impl Envelope {
             Body::Raft(message) => Some(message.kind),
             _ => None,
         }
+    }
+
+    fn has_entries(&self) -> bool {
+        matches!(&self.message.body, Body::Raft(message) if !message.entries.is_empty())
     }
 
     /// Its approximate size, in bytes.
@@ -239,13 +243,14 @@ async fn deliver(
                 // The route names a store, so that every node on the way can charge the line to it.
                 let payer = batch.iter().filter(|_| is_far).max_by_key(|one| one.size());
                 let payer = payer.map(|largest| largest.store.clone());
+                let has_entries = batch.iter().any(Envelope::has_entries);
                 let compresses = is_far && COMPRESSED_BYTES.contains(&bytes);
                 let request = compresses.then(|| compress(&batch)).flatten();
                 let request = request.unwrap_or(Request::Messages(batch));
                 calls.push(call_about(&state, node, payer, request, time));
                 was_used = true;
 
-                is_paused = is_far && bytes < BATCH_BYTES && is_metered(&state, node);
+                is_paused = is_far && has_entries && bytes < BATCH_BYTES && is_metered(&state, node);
                 if is_paused {
                     pause.as_mut().reset(Instant::now() + BUSY_LINE_PAUSE);
                 }
