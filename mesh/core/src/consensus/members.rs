@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft::eraftpb::ConfChangeV2;
+use raft::eraftpb::{ConfChangeV2, Entry};
 use wattle_contracts::consensus::{Body, EntryKind, Member, Membership};
 use wattle_contracts::id::NodeId;
 
@@ -244,10 +244,15 @@ impl Replica {
             }
             _ => false,
         };
+        // A leader knows that its own proposal is not: until it is, no other replica can be elected without its vote.
+        let raft = &self.raft.raft;
+        let may_be_committed = |entry: &&Entry| {
+            !self.is_leader() || entry.term < raft.term || entry.index <= raft.raft_log.committed
+        };
         self.meta.standing == Standing::Member
             && me.len() == 1
             && matches!(*others, [other] if is_gone(other))
-            && !self.log().after(self.membership.index).any(dispenses)
+            && !self.log().after(self.membership.index).filter(may_be_committed).any(dispenses)
     }
 
     /// Whether `other` has left the site without contact, while this replica stays. If both had left, each would go on

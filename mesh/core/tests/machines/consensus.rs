@@ -230,6 +230,28 @@ fn a_damaged_founder_gives_up_its_vote_although_its_log_begins_with_it_alone() {
 }
 
 #[test]
+fn a_new_group_becomes_whole_whenever_one_of_its_new_members_is_damaged() {
+    for damaged in [1, 2] {
+        let mut polls = 0;
+        let mut is_complete = false;
+        while !is_complete {
+            polls += 1;
+            let mut group = Group::founded();
+            for turn in 0..polls {
+                group.now = group.now.plus(Duration::from_millis(20));
+                group.poll(turn % 3);
+            }
+            is_complete = group.nodes[0].replica.membership().voters().count() == 3;
+
+            group.nodes[damaged].replica.detach();
+            group.run_for_a_minute();
+            let voters = group.nodes[0].replica.membership().voters().count();
+            assert_eq!((voters, group.values()), (3, [1; 3]), "node {damaged} after {polls} polls");
+        }
+    }
+}
+
+#[test]
 fn the_last_member_needs_no_other_after_a_crash_right_after_their_removal() {
     let mut group = Group::new();
     let Group { now, nodes: [first, ..], .. } = &mut group;
