@@ -9,11 +9,11 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones:
-  results    sale across same-node http websockets durable blobs bodies stores sql messages later
+  results    across same-node http websockets durable blobs bodies stores sql messages later
              adapters declared sites telemetry update page first-call javascript first-steps idle-apps idle
   history    copies history-sales restore import all-sites
   lines      tcp quiet quiet-30 thin satellite
-             replicas merge idle-stores new-replica backlog bundles hardened login hono address
+             sale replicas merge idle-stores new-replica backlog bundles hardened login hono address
 `results`, `history` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER, WATTLE_ETCD and WATTLE_LITESTREAM name the programs to compare with; else they are the system's.
@@ -21,8 +21,7 @@ WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with 
 A run without --quick writes each section of tests/benches/mesh/results.md of which it has measured all rows.";
 
 /// The rows of the section "Results".
-const RESULTS: [&str; 23] = [
-    "sale",
+const RESULTS: [&str; 22] = [
     "across",
     "same-node",
     "http",
@@ -47,7 +46,7 @@ const RESULTS: [&str; 23] = [
     "idle",
 ];
 
-const OTHER_ROWS: [&str; 4] = ["address", "bundles", "hardened", "soak"];
+const OTHER_ROWS: [&str; 5] = ["address", "bundles", "hardened", "sale", "soak"];
 
 /// The mode of this process.
 pub(crate) enum Command {

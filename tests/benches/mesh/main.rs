@@ -102,8 +102,9 @@ async fn measure(options: &Options) -> Result<()> {
     if options.names("soak") {
         soak::measure(options, &mut report).await?;
     }
+    let mut sales = Report::default();
     if options.wants("sale") {
-        sale::measure(options, &mut report).await?;
+        sale::measure(options, &mut sales).await?;
     }
     let mut hardening = Report::default();
     if options.wants("hardened") {
@@ -193,6 +194,7 @@ async fn measure(options: &Options) -> Result<()> {
     let path = places::root().join(RESULTS_FILE);
     for (section, report, is_complete) in [
         ("Results", report, options.measures_results()),
+        ("Sales", sales, options.measures_all(&["sale"])),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
         ("Hardening", hardening, options.measures_all(&["hardened"])),
         ("Bundles", carried, options.measures_all(&["bundles"])),
