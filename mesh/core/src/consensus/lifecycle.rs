@@ -291,6 +291,7 @@ impl Replica {
             (meta.base.membership.clone(), meta.base.position.index);
         (self.raft, self.meta, self.floor) = (raft, meta, 0);
         self.members.lost.clear();
+        self.members.proposed_in = None;
         self.retrace();
         self.disk.readies.clear();
         self.interrupt();

@@ -32,6 +32,8 @@ pub(super) struct Members {
     is_due: bool,
     is_busy: bool,
     pub(super) lost: BTreeSet<u64>,
+    /// The term in which this process has last proposed a change. It is not saved, since a commit may not have been either.
+    pub(super) proposed_in: Option<u64>,
     /// The members whose data does not fit an effect of this leader.
     pub(super) objectors: BTreeSet<u64>,
     /// The member that has last passed the leadership to this one.
@@ -244,10 +246,12 @@ impl Replica {
             }
             _ => false,
         };
-        // A leader knows that its own proposal is not: until it is, no other replica can be elected without its vote.
+        // Its proposer knows whether it is, even after stepping down: no other replica can be elected without its vote.
         let raft = &self.raft.raft;
         let may_be_committed = |entry: &&Entry| {
-            !self.is_leader() || entry.term < raft.term || entry.index <= raft.raft_log.committed
+            self.members.proposed_in != Some(raft.term)
+                || entry.term < raft.term
+                || entry.index <= raft.raft_log.committed
         };
         self.meta.standing == Standing::Member
             && me.len() == 1
@@ -336,6 +340,7 @@ impl Replica {
         let change: ConfChangeV2 = ready::change(&self.membership, &members);
         let context = convert::new_entry(&EntryKind::Members(members), Default::default()).context;
         _ = self.raft.propose_conf_change(context.to_vec(), change);
+        self.members.proposed_in = Some(self.raft.raft.term);
         self.members.is_busy = true;
         self.wake(now);
     }

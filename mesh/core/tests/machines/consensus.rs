@@ -231,7 +231,7 @@ fn a_damaged_founder_gives_up_its_vote_although_its_log_begins_with_it_alone() {
 
 #[test]
 fn a_new_group_becomes_whole_whenever_one_of_its_new_members_is_damaged() {
-    for damaged in [1, 2] {
+    for (damaged, is_off_first) in [(1, false), (2, false), (1, true), (2, true)] {
         let mut polls = 0;
         let mut is_complete = false;
         while !is_complete {
@@ -243,6 +243,13 @@ fn a_new_group_becomes_whole_whenever_one_of_its_new_members_is_damaged() {
             }
             is_complete = group.nodes[0].replica.membership().voters().count() == 3;
 
+            if is_off_first {
+                // If its vote is needed, the leader steps down meanwhile.
+                let end = group.now.plus(Duration::from_secs(5));
+                group.paused = Some(damaged);
+                group.run_until(|group| group.now >= end);
+                group.paused = None;
+            }
             group.nodes[damaged].replica.detach();
             group.run_for_a_minute();
             let voters = group.nodes[0].replica.membership().voters().count();
