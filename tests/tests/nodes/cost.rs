@@ -126,6 +126,7 @@ fn check_reported(before: &Value, after: &Value, measured: [u64; 4]) -> Result<(
 #[tokio::test]
 async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     const SALES: u64 = 12;
+    const STREAM: u64 = 45;
     let test = "a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till";
     if !networks(test) || !Clock::is_available(test) {
         return;
@@ -150,15 +151,15 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     })
     .await;
 
-    // The first period has the start of the stream, in which messages still leave one by one.
+    // The first period has the start of the stream, in which messages still leave one by one. Each lasts for two batches.
     eventually("a stream of sales shares its batches", 10 * PATIENCE, async || {
         let before = chain.cost();
         let mut ticks = interval(Duration::from_millis(200));
-        for _ in 0..3 * SALES {
+        for _ in 0..STREAM {
             ticks.tick().await;
             succeeds(&chain.tills[0], "POST", "/sell/tea").await;
         }
-        let line = chain.cost_since(before)[0] / (3 * SALES);
+        let line = chain.cost_since(before)[0] / STREAM;
         println!("a sale in a stream: {line} bytes on the line");
         holds(line <= 1100, line)
     })
