@@ -54,8 +54,8 @@ pub trait Machine: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Makes the applied effects durable. During a tenure it may leave some out, and then returns the index of the first
-    /// of those. It must not wait for a commit.
+    /// Makes the applied effects durable. During a tenure or after a failed sync it may leave some out, and then returns
+    /// the index of the first of those, or a lower one. It must not wait for a commit.
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>>;
 
     /// The files that hold flushed data and that no effect deletes, relative to the store's folder. `None` if the data is

@@ -221,7 +221,9 @@ impl ReplicaHost {
         if aside.is_whole {
             // The whole log is applied, so a page that still differs is damaged, and waiting would not help.
             machine.caught_up().await?;
-            machine.flush().await?;
+            if machine.flush().await?.is_some() {
+                return Err(BackendError::Damaged("its disk has lost a write".into()));
+            }
         } else {
             // The log is gone, so this keeps the effects in memory, as far as the damage allows.
             _ = machine.flush().await;

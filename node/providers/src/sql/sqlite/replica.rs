@@ -397,6 +397,10 @@ impl Store {
         let databases = self.databases();
         databases.iter().try_for_each(|database| database.flush())?;
         self.state.lock().deferred_pages = 0;
+        if databases.iter().any(|database| database.is_in_doubt()) {
+            // Any effect since the last complete flush may be affected, and the log has dropped none of those.
+            return Ok(Some(0));
+        }
         Ok(databases
             .iter()
             .filter_map(|it| it.state.read().unexplained.values().min().copied())

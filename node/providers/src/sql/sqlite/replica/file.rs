@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 use wattle_node_storage::cost::DiskMeter;
-use wattle_node_storage::state::StoreWrite;
+use wattle_node_storage::state::{StoreWrite, note_damage};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::cursor::Cursor;
@@ -71,7 +71,8 @@ pub(super) struct State {
     deferred: BTreeMap<u32, (Box<Page>, u64)>,
     /// The checksum of each page that was written since the last sync.
     unsynced: BTreeMap<u32, u64>,
-    /// The last sync has failed. The kernel then counts those pages as written, so another sync alone would prove nothing.
+    /// A sync has failed, and some of those pages may not be on the disk. The kernel counts them as written, so another sync
+    /// alone would prove nothing.
     pub(super) has_failed_sync: bool,
     pub(super) is_unflushed: bool,
     /// Nothing will read the file after a crash.
@@ -344,21 +345,26 @@ impl DatabaseFile {
         Ok(())
     }
 
-    /// Makes the applied effects durable.
+    /// Makes the applied effects durable, unless it is [in doubt](Self::is_in_doubt) afterwards.
     pub(super) fn flush(&self) -> io::Result<()> {
         let _meter = self.meter();
         self.staged.lock().flush()?;
-        if !self.state.read().is_unflushed {
+        if !self.state.read().is_unflushed && !self.is_in_doubt() {
             return Ok(());
         }
         self.write_deferred()?;
         self.sync()?;
         let mut state = self.state.write();
-        if state.is_settled() {
+        if state.is_unflushed && state.is_settled() && !state.has_failed_sync {
             fs::remove_file(self.folder.join(UNFLUSHED))?;
             state.is_unflushed = false;
         }
         Ok(())
+    }
+
+    /// Whether a failed sync may have lost writes that only the log can repeat.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.staged.lock().has_failed_sync || self.state.read().has_failed_sync
     }
 
     /// Charges the writes of this thread to the store.
@@ -366,8 +372,9 @@ impl DatabaseFile {
         DiskMeter::of_folder(self.folder.parent().unwrap_or(&self.folder))
     }
 
-    /// Makes the written pages and their checksums durable. `InvalidData` while an earlier failure has lost some, so that the
-    /// log keeps their effects.
+    /// Makes the written pages and their checksums durable.
+    ///
+    /// Pages that an earlier failure has lost are no error: they can only be mended while effects go on being applied.
     fn sync(&self) -> io::Result<()> {
         if self.state.read().is_temporary {
             return Ok(());
@@ -379,7 +386,10 @@ impl DatabaseFile {
         let mut state = self.state.write();
         state.has_failed_sync = !lost.is_empty();
         state.unsynced = lost;
-        if state.has_failed_sync { Err(ErrorKind::InvalidData.into()) } else { Ok(()) }
+        if state.has_failed_sync && state.is_settled() {
+            note_damage();
+        }
+        Ok(())
     }
 
     /// Makes a mended page durable, while effects may be applied.
@@ -392,7 +402,8 @@ impl DatabaseFile {
         synced.inspect_err(|_| self.state.write().has_failed_sync = true)
     }
 
-    /// Writes the pages of a failed sync again. Returns those that the kernel has dropped, which are damaged from then on.
+    /// Writes the pages of a failed sync again. Returns those that differ from their checksums: the kernel has dropped them,
+    /// or a replay has yet to reach their state.
     fn repeat_writes(&self) -> io::Result<BTreeMap<u32, u64>> {
         let state = self.state.read();
         let mut lost = BTreeMap::new();
@@ -405,8 +416,7 @@ impl DatabaseFile {
             self.file.read_exact_at(&mut page, offset(number))?;
             self.file.write_all_at(&page, offset(number))?;
             self.checksums.set(offset(number), std::iter::once(checksum))?;
-            // During a replay, a page may be newer than its checksum.
-            if xxh3_64(&page) != checksum && !state.is_replaying {
+            if xxh3_64(&page) != checksum {
                 lost.insert(number, checksum);
             }
         }

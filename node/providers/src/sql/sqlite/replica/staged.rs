@@ -48,6 +48,8 @@ pub(super) struct Staged {
     /// The transaction, and its file.
     open: Option<(u64, File)>,
     is_unflushed: bool,
+    /// A sync of this file has failed, so the kernel may have dropped parts that a later sync does not write.
+    pub(super) has_failed_sync: bool,
 }
 
 impl Staged {
@@ -72,7 +74,7 @@ impl Staged {
 
         // An earlier process may have left changes in the page cache.
         let is_unflushed = path.parent().is_some_and(Path::exists);
-        Ok(Self { path, open, is_unflushed })
+        Ok(Self { path, open, is_unflushed, has_failed_sync: false })
     }
 
     /// The bytes that stage `effect` as one part.
@@ -170,6 +172,7 @@ impl Staged {
         }
         remove_mark(&self.path)?;
         self.open = None;
+        self.has_failed_sync = false;
         self.is_unflushed = true;
         Ok(())
     }
@@ -181,7 +184,7 @@ impl Staged {
         }
 
         if let Some((_, file)) = &self.open {
-            file.sync_data()?;
+            file.sync_data().inspect_err(|_| self.has_failed_sync = true)?;
         }
         for folder in self.path.ancestors().skip(1).take(2) {
             File::open(folder)?.sync_all()?;

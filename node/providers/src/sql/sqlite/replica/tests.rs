@@ -225,7 +225,7 @@ async fn pages_that_a_failed_sync_has_lost_are_damaged_and_not_taken_for_durable
     let mut pair = Pair::new().await;
     pair.follower.flush().await.unwrap();
     let paths = [FILE, CHECKSUMS].map(|name| folder(&pair.follower).join(name));
-    let [old_pages, old_checksums] = paths.each_ref().map(|path| fs::read(path).unwrap());
+    let old_checksums = fs::read(&paths[1]).unwrap();
     let database = Arc::clone(&pair.follower.store.databases()[0]);
 
     // The kernel has kept the pages, and dropped their checksums.
@@ -236,21 +236,50 @@ async fn pages_that_a_failed_sync_has_lost_are_damaged_and_not_taken_for_durable
     assert_eq!(damage(&pair.follower.store.folder).unwrap(), 0);
 
     // It has dropped both, so the files agree with each other.
+    let flushed = pair.log.len();
+    let [old_pages, old_checksums] = paths.each_ref().map(|path| fs::read(path).unwrap());
     pair.execute(INSERT).await.unwrap();
     fs::write(&paths[0], old_pages).unwrap();
     fs::write(&paths[1], old_checksums).unwrap();
     database.state.write().has_failed_sync = true;
     for _ in 0..2 {
-        assert!(matches!(pair.follower.flush().await, Err(BackendError::Damaged(_))));
+        assert_eq!(pair.follower.flush().await.unwrap(), Some(0));
+        pair.execute(INSERT).await.unwrap();
     }
 
-    // Another replica mends them.
+    // The log that was kept heals a restarted replica, also if a sync fails during that replay.
+    let restarted = SqliteReplica::new(&pair.root.path().join("c/orders"));
+    fs::create_dir_all(folder(&restarted)).unwrap();
+    for name in [FILE, CHECKSUMS, UNFLUSHED] {
+        fs::copy(folder(&pair.follower).join(name), folder(&restarted).join(name)).unwrap();
+    }
+    restarted.open(false).await.unwrap();
+    restarted.apply(pair.log[flushed..=flushed].to_vec()).await.unwrap();
+    restarted.store.databases()[0].state.write().has_failed_sync = true;
+    assert_eq!(restarted.flush().await.unwrap(), Some(0));
+    restarted.apply(pair.log[flushed + 1..].to_vec()).await.unwrap();
+    restarted.caught_up().await.unwrap();
+    assert_eq!(restarted.flush().await.unwrap(), None);
+    assert_eq!(count_rows(&folder(&restarted)).unwrap(), 5);
+
+    // Without a restart, another replica mends them.
     for extent in pair.follower.store.damaged_pages(&|| false).unwrap() {
         let page = pair.leader.store.page_for(&extent, 0).unwrap();
         assert!(pair.follower.store.mend(&extent, &page).unwrap());
     }
-    pair.follower.flush().await.unwrap();
-    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 3);
+    assert_eq!(pair.follower.flush().await.unwrap(), None);
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 5);
+}
+
+#[tokio::test]
+async fn the_log_keeps_a_large_transaction_whose_sync_has_failed_until_its_commit() {
+    let (mut pair, reply) = Pair::streaming(10, 3).await;
+    pair.follower.store.databases()[0].staged.lock().has_failed_sync = true;
+    assert_eq!(pair.follower.flush().await.unwrap(), Some(0));
+
+    assert!(pair.commit(reply).await.unwrap());
+    assert_eq!(pair.follower.flush().await.unwrap(), None);
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 11);
 }
 
 #[tokio::test]
