@@ -3,12 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use futures::future::join_all;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::{Instant, interval, sleep};
 use wattle_tests::clock::Clock;
-use wattle_tests::network::Network;
+use wattle_tests::network::{Network, Shape};
 use wattle_tests::requirement::networks;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
@@ -80,6 +81,15 @@ impl Chain {
     fn cost(&self) -> [u64; 4] {
         let [one, other] = self.tills.each_ref().map(Machine::written_bytes);
         [self.network.link_bytes(), one, other, self.office.machine.written_bytes()]
+    }
+
+    async fn has_equal_books(&self) {
+        eventually("the books equal the receipts", PATIENCE, async || {
+            let receipts = succeeds(&self.tills[0], "GET", "/").await;
+            let books = succeeds(&self.office.machine, "GET", "/office").await;
+            holds(books == receipts, format!("{books} against {receipts}"))
+        })
+        .await;
     }
 
     fn cost_since(&self, before: [u64; 4]) -> [u64; 4] {
@@ -165,12 +175,7 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     })
     .await;
 
-    eventually("the books equal the receipts", PATIENCE, async || {
-        let receipts = succeeds(&chain.tills[0], "GET", "/").await;
-        let books = succeeds(&chain.office.machine, "GET", "/office").await;
-        holds(books == receipts, format!("{books} against {receipts}"))
-    })
-    .await;
+    chain.has_equal_books().await;
 
     // The office pays for the tiebreaker and the history under the store's name.
     let office = &chain.office.machine;
@@ -191,6 +196,29 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
         holds(parts.iter().all(|part| text.contains(part)), text)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_rush_on_a_thin_line_with_one_till_dead_is_slow_and_fails_no_sale() {
+    let test = "a_rush_on_a_thin_line_with_one_till_dead_is_slow_and_fails_no_sale";
+    if !networks(test) || !Clock::is_available(test) {
+        return;
+    }
+    let mut chain = Chain::start("").await;
+    chain.network.link().shape(Shape::new(64, 0, 0));
+    chain.tills[1].stop(Signal::KILL).await;
+    let till = &chain.tills[0];
+    succeeds(till, "POST", "/sell/tea").await;
+
+    // Their entries fill the line for several seconds, and so do their messages.
+    let caller = async |_| {
+        for _ in 0..2 {
+            let (status, body) = till.request("POST", "localhost", "/sell/tea").await;
+            assert_eq!(status, 200, "{body}");
+        }
+    };
+    join_all((0..48).map(caller)).await;
+    chain.has_equal_books().await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::StateRole;
 use rand::Rng as _;
 use rand::rngs::SmallRng;
-use wattle_contracts::consensus::{Body, Position, RaftKind, RaftMessage};
+use wattle_contracts::consensus::{Body, Member, Position, RaftKind, RaftMessage};
 
 use super::{Cause, Replica, Standing, convert};
 use crate::time::Time;
@@ -24,6 +24,10 @@ const MAX_DOUBLINGS: u32 = 3;
 
 /// The time without a response after which a member counts as silent. A leader whose majority is silent steps down.
 const SILENCE: Duration = Duration::from_secs(2);
+
+/// The time for which a leader waits instead for a tiebreaker whose node is alive. Its messages may queue on a full line, and a
+/// new tenure would only send the same load again.
+const FULL_LINE_SILENCE: Duration = Duration::from_secs(20);
 
 /// The time without requests after which the store sleeps.
 const IDLE_TIME: Duration = Duration::from_secs(1);
@@ -118,6 +122,17 @@ impl Replica {
     pub(super) fn has_quorum(&self, now: Time) -> bool {
         let responsive = self.membership.voters().filter(|one| self.is_responsive(now, one.id));
         2 * responsive.count() > self.membership.voters().count()
+    }
+
+    /// Whether it has a majority, or may have one once the line to its tiebreaker has drained.
+    fn expects_quorum(&self, now: Time) -> bool {
+        let is_behind_full_line = |one: &Member| {
+            one.is_tiebreaker
+                && self.wait_for(now, one.id) < FULL_LINE_SILENCE
+                && self.members.placement().is_some_and(|known| known.is_alive(one.node))
+        };
+        let counts = |one: &&Member| self.is_responsive(now, one.id) || is_behind_full_line(one);
+        2 * self.membership.voters().filter(counts).count() > self.membership.voters().count()
     }
 
     /// Whether it has long been awake without a leader.
@@ -267,7 +282,7 @@ impl Replica {
         }
         self.timing.leading_since.get_or_insert(now);
         self.timing.note_leader(now);
-        if self.has_listened(now) && !self.has_quorum(now) {
+        if self.has_listened(now) && !self.expects_quorum(now) {
             return self.step_down(Cause::NoQuorum);
         }
         // Raft's own check of the quorum would come after one lease, which is too early on a slow line.

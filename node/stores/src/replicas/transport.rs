@@ -49,6 +49,9 @@ const BUSY_LINE_PAUSE: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SLOWEST_LINE: u64 = 4000;
 
+/// The timeout of a batch for another site. It may queue behind others on a slow line, and its response is lost with its reply.
+const FAR_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The time for which a reply waits for a response to carry.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
 
@@ -238,8 +241,9 @@ async fn deliver(
                     bytes += next.size();
                     batch.push(next);
                 }
-                let time = TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_LINE);
                 let is_far = is_far_and_current(&state, node);
+                let time = if is_far { FAR_TIMEOUT } else { TIMEOUT };
+                let time = time + Duration::from_secs(bytes as u64 / SLOWEST_LINE);
                 // The route names a store, so that every node on the way can charge the line to it.
                 let payer = batch.iter().filter(|_| is_far).max_by_key(|one| one.size());
                 let payer = payer.map(|largest| largest.store.clone());

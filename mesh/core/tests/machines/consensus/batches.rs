@@ -8,6 +8,10 @@ use super::*;
 const STEP: Duration = Duration::from_millis(10);
 
 fn shop(nodes: &[NodeId], reads_0_4: bool) -> Placement {
+    shop_with(nodes, reads_0_4, [true; 3])
+}
+
+fn shop_with(nodes: &[NodeId], reads_0_4: bool, alive: [bool; 3]) -> Placement {
     let [till, office] =
         ["till", "office"].map(|role| Labels::from([("role".into(), role.into())]));
     let replication = Replication {
@@ -23,8 +27,8 @@ fn shop(nodes: &[NodeId], reads_0_4: bool) -> Placement {
         ..ProviderSpec::new(ProviderKind::KeyValue)
     };
     let instance = StoreInstance { store: "shop/data".parse().unwrap(), site: None };
-    let known = nodes.iter().zip([&till, &till, &office]);
-    let known = known.map(|(id, labels)| KnownNode { id: *id, labels, is_alive: true });
+    let known = nodes.iter().zip([&till, &till, &office]).zip(alive);
+    let known = known.map(|((id, labels), is_alive)| KnownNode { id: *id, labels, is_alive });
     Placement::new(&instance, (&spec, None), known, nodes, |_| false)
         .with_versions(nodes, |_| reads_0_4)
 }
@@ -128,6 +132,34 @@ fn the_tiebreaker_steps_in_for_a_replica_that_stops_and_rests_again_when_that_is
     group.to_last.clear();
     group.sell();
     assert_eq!(group.to_last, []);
+}
+
+#[test]
+fn a_leader_waits_longer_for_a_needed_tiebreaker_whose_node_is_alive() {
+    for (is_alive, is_leader_after) in [(true, 15), (false, 1)] {
+        let mut group = Group::shop(true);
+        let ids = group.nodes.each_ref().map(|node| node.id);
+        let leader = &mut group.nodes[0].replica;
+        leader.set_placement(group.now, Some(shop_with(&ids, true, [true, false, is_alive])));
+        leader.propose(group.now, 1, Bytes::from_static(&[1, 1]));
+
+        // Nothing that it sends arrives.
+        let mut leads_after = |seconds: u64| {
+            for _ in 0..100 * seconds {
+                group.now = group.now.plus(STEP);
+                for output in leader.poll(group.now) {
+                    match output {
+                        Output::Write(write) => leader.handle_written(write.number),
+                        Output::Work(_) => leader.handle_worked(group.now, Worked::Flushed(None)),
+                        _ => {}
+                    }
+                }
+            }
+            leader.is_leader()
+        };
+        assert!(leads_after(is_leader_after), "alive: {is_alive}");
+        assert!(!leads_after(if is_alive { 7 } else { 2 }), "alive: {is_alive}");
+    }
 }
 
 #[test]
