@@ -213,7 +213,8 @@ async fn a_rush_on_a_thin_line_with_one_till_dead_is_slow_and_fails_no_sale() {
     // Their entries fill the line for several seconds, and so do their messages.
     let caller = async |_| {
         for _ in 0..2 {
-            let (status, body) = till.request("POST", "localhost", "/sell/tea").await;
+            let (status, body) =
+                till.request_within(PATIENCE, "POST", "/sell/tea", "host: localhost").await;
             assert_eq!(status, 200, "{body}");
         }
     };

@@ -140,6 +140,17 @@ impl Machine {
         path: &str,
         headers: &str,
     ) -> (u16, String) {
+        self.request_within(REQUEST_TIMEOUT, method, path, headers).await
+    }
+
+    /// The same with another `timeout`.
+    pub(super) async fn request_within(
+        &self,
+        timeout: Duration,
+        method: &str,
+        path: &str,
+        headers: &str,
+    ) -> (u16, String) {
         let process = format!("/proc/{}/ns/net", self.node.unwrap());
         assert!(Path::new(&process).exists(), "the node has ended by itself");
         let mut response = String::new();
@@ -154,7 +165,7 @@ impl Machine {
                 .await?;
             stream.read_to_string(&mut response).await
         };
-        if !matches!(tokio::time::timeout(REQUEST_TIMEOUT, exchange).await, Ok(Ok(1..))) {
+        if !matches!(tokio::time::timeout(timeout, exchange).await, Ok(Ok(1..))) {
             return (0, response);
         }
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
