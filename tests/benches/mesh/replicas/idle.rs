@@ -17,8 +17,9 @@ use crate::report::{Report, Target};
 const SHOPS: usize = 2;
 const STORES_PER_APP: usize = 100;
 
-/// The time within which the stores go to sleep, and the nodes make the last writes that follow a declaration.
-const REST: Duration = Duration::from_secs(12);
+/// The time within which the stores go to sleep, and the nodes make the last writes that follow a declaration. The last is a
+/// replica's flush, after 15 s.
+const REST: Duration = Duration::from_secs(30);
 
 /// Rates per second.
 struct Cost {
