@@ -23,7 +23,7 @@ use crate::statistics::{Latencies, grouped, median, micros, nanos_since};
 pub(crate) const ROWS: [&str; 2] = ["login", "hono"];
 
 /// The packages from npm. The sources are in the folder beside this file.
-const PACKAGES: [&str; 3] = ["hono@5.0.8", "workerd@1.20261229.1", "esbuild@0.28.2"];
+const PACKAGES: [&str; 3] = ["hono@5.0.9", "workerd@1.20270101.1", "esbuild@0.28.2"];
 
 const APP: &str = r#"app = "bench"
 

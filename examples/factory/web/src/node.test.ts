@@ -35,7 +35,7 @@ async function shown(pattern: RegExp): Promise<RegExpMatchArray> {
   }
 }
 
-/** Returns the status of a WebSocket's handshake, and its socket. Node.js 20 has no `WebSocket`. */
+/** Returns the status of a WebSocket's handshake, and its socket. `WebSocket` does not reveal the status. */
 function connect(headers: Record<string, string>): Promise<[number | undefined, Duplex]> {
   const key = btoa("sixteen bytes ok");
   const handshake = { connection: "upgrade", upgrade: "websocket", "sec-websocket-version": "13", "sec-websocket-key": key };

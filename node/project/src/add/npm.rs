@@ -12,7 +12,7 @@ use crate::embedded::SDK_FOLDER;
 const MODULES: (&str, &str) =
     ("#wattle/*", r#"{ "types": "./wattle-sdk/types/*.d.ts", "default": "./wattle-sdk/*.js" }"#);
 const SQLITE: (&str, &str) = ("sql.js", r#""^1.17.0""#);
-const ARGON2: (&str, &str) = ("@noble/hashes", r#""^2.5.0""#);
+const ARGON2: (&str, &str) = ("@noble/hashes", r#""^2.5.1""#);
 
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 

@@ -17,7 +17,7 @@ export function dialect(database = "default") {
     database: {
       close() {},
       prepare: () => {
-        throw new Error("this version of Kysely is not supported: use 0.28");
+        throw new Error("this version of Kysely is not supported: use 0.28 or 0.29");
       },
     },
     async onCreateConnection(connection) {

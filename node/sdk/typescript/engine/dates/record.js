@@ -31,7 +31,7 @@ export function record(locale, named) {
     new Intl.DateTimeFormat(locale, { calendar: "gregory", timeZone: "UTC", ...options });
   const { fields, patternOf } = patternReader(formatter);
   const zone = named.length > 0 ? CHOICES.zone : {};
-  // In `de-CH`, Node.js aborts in `formatToParts` if a date has both an era and a weekday.
+  // In `de-CH`, Node.js 26 aborts in `formatToParts` if a date has both an era and a weekday.
   const dates = combinations(CHOICES.date).filter((date) => Object.keys(date).length > 0 && (!date.era || (date.year && !date.weekday)));
   const times = combinations(CHOICES.time, zone, CHOICES.cycle).filter(
     (time) =>

@@ -144,7 +144,6 @@ test("mistakes have the same errors", async () => {
   ];
   for (const mistake of mistakes) {
     const { name } = await mistake(reference).then(assert.fail, (error) => error);
-    // Node.js 20 misspells one name.
-    await assert.rejects(mistake(own), { name: name.replace("Exception", "Error") }, String(mistake));
+    await assert.rejects(mistake(own), { name }, String(mistake));
   }
 });

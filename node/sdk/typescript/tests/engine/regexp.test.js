@@ -35,10 +35,8 @@ test("escapes, ranges and complements match all cases", () => {
   const patterns = String.raw`\w+ \W \b. .\b [\w-] [^\W] [^a-z] [-k] [^^k] [--k] \u212a \x6b \u{10400} \ud801\udc28 (?<k>s)|(?<=k). \P{Lu} [^\p{L}]`;
   for (const pattern of patterns.split(" "))
     assert.deepEqual(text.match(caseless(pattern, "u")), text.match(new Native(pattern, "giu")), pattern);
-  // Node.js 20 does not follow the standard in these.
-  assert.deepEqual("akK\u212a".match(caseless("[[a-z]--K]", "v")), ["a"]);
-  assert.deepEqual("akK\u212a".match(caseless("[[a-z]&&K]", "v")), ["k", "K", "\u212a"]);
-  assert.deepEqual("aA1".match(caseless("\\P{Lu}", "v")), ["1"]);
+  for (const pattern of ["[[a-z]--K]", "[[a-z]&&K]", "\\P{Lu}"])
+    assert.deepEqual(text.match(caseless(pattern, "v")), text.match(new Native(pattern, "giv")), pattern);
 });
 
 test("a modifier changes only its group", () => {
