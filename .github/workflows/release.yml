@@ -21,6 +21,10 @@ jobs:
         with:
           persist-credentials: false
 
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+
       - name: Run the demo
         run: cargo run -- demo && cargo clean
 

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::rust::CargoInputs;
-use crate::process::{self, Tool};
+use crate::process;
 use crate::{BuildError, BuildLine, Language, Part};
 
 /// Compiles a component and returns the path of the output, a component or a core module. That path
@@ -47,7 +47,7 @@ fn install_own_packages(part: &Part, on_line: &mut dyn FnMut(BuildLine)) -> Resu
     }
     let mut npm = process::command(&part.folder, "npm");
     npm.args(["install", "--no-fund", "--no-audit"]);
-    process::run(npm, Tool { name: "npm", install: "sudo apt install npm" }, on_line)
+    process::run(npm, npm::NPM, on_line)
 }
 
 /// Parses the major and minor version in `text`: `(1, 24)` from `go1.24.3`.

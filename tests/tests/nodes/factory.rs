@@ -18,6 +18,7 @@ use wattle_tests::wait::{eventually, holds};
 
 use self::project::Project;
 use self::sites::{OFFICE, PLANT, SETPOINT, Sites, TEMPERATURE};
+use crate::languages::has;
 
 /// Timeout of a step, during which the nodes may still be optimising the engines of two languages.
 const PATIENCE: Duration = Duration::from_secs(240);
@@ -28,10 +29,11 @@ const BACKLOG: u16 = 20;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plant_works_through_a_crash_and_a_cut_line_and_its_office_gets_everything() {
     let test = "the factory on real nodes";
-    let tools = ["certutil", browser::PROGRAM, "curl", "keepalived", "mosquitto_pub", "npm"];
+    let tools = ["certutil", browser::PROGRAM, "curl", "keepalived", "mosquitto_pub"];
     if !(networks(test)
         && Clock::is_available(test)
         && programs(test, &tools)
+        && has(test, &["npm"])
         && servers::is_installed(test, "mosquitto")
         && modbus::is_installed(test))
     {
@@ -81,7 +83,7 @@ async fn a_plant_works_through_a_crash_and_a_cut_line_and_its_office_gets_everyt
 #[tokio::test]
 async fn its_own_tests_and_its_rehearsal_pass() {
     let test = "the factory's own tests";
-    if !networks(test) || !programs(test, &["npm"]) {
+    if !networks(test) || !has(test, &["npm"]) {
         return;
     }
     let project = Project::set_up().await;

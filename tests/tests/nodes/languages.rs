@@ -147,7 +147,7 @@ pub(crate) fn path() -> std::ffi::OsString {
 }
 
 /// Whether one of these programs is installed. If not, reports `test` as skipped.
-fn has(test: &str, programs: &[&str]) -> bool {
+pub(crate) fn has(test: &str, programs: &[&str]) -> bool {
     let places: Vec<PathBuf> = env::split_paths(&path()).collect();
     let found = programs.iter().any(|name| places.iter().any(|place| place.join(name).is_file()));
     if !found {

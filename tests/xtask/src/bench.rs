@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 
 use crate::command;
 use crate::guests;
+use crate::node_js;
 use crate::paths;
 use crate::setup;
 
@@ -50,7 +51,9 @@ fn measure(options: &Options) -> Result<()> {
     command::run(
         command::cargo().args(["build", "--bin", "wattle", "--bench", "mesh"]).args(what),
     )?;
-    command::run(command::cargo().args(["bench", "--bench", "mesh"]).args(what).args(&options.args))
+    let mut cargo = command::cargo();
+    cargo.env("PATH", node_js::path());
+    command::run(cargo.args(["bench", "--bench", "mesh"]).args(what).args(&options.args))
 }
 
 fn update_manual() -> Result<()> {

@@ -17,6 +17,7 @@ mod integrations;
 mod layers;
 mod manual;
 mod models;
+mod node_js;
 mod package;
 mod packages;
 mod page_scripts;

@@ -6,11 +6,12 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use crate::command;
+use crate::node_js;
 use crate::paths;
 use crate::skipped;
 
-/// The type checker from npm. Version 5 is a plain script; later versions are platform-specific binaries.
-const TYPESCRIPT: &str = "typescript@5.9.3";
+/// The type checker from npm.
+const TYPESCRIPT: &str = "typescript@7.1.2";
 
 /// Checks the scripts. The check is skipped if the type checker is missing and can't be installed.
 pub(crate) fn check() -> Result<()> {
@@ -22,13 +23,16 @@ pub(crate) fn check() -> Result<()> {
         return skipped::left_out("the types of the dashboard's scripts", &format!("{error:#}"));
     }
     let project = paths::root().join("node/cli/src/dashboard/tsconfig.json");
-    command::run(Command::new("node").arg(checker).arg("--project").arg(project))
+    let mut node = Command::new("node");
+    node.env("PATH", node_js::path());
+    command::run(node.arg(checker).arg("--project").arg(project))
         .context("type-checking the dashboard's scripts")
 }
 
 fn install(folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let mut npm = Command::new("npm");
+    npm.env("PATH", node_js::path());
     npm.args(["install", "--no-save", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix"]);
     command::run(npm.arg(folder).arg(TYPESCRIPT))
 }

@@ -1,12 +1,11 @@
 //! `cargo xtask sdk`: lints, type-checks and unit-tests the SDKs, and the example that uses one.
 
-use std::env;
 use std::process::Command;
 
 use anyhow::Result;
 
 use crate::guests::rust;
-use crate::{command, paths, skipped};
+use crate::{command, node_js, paths, skipped};
 
 /// Cargo workspaces. They share a target folder and the versions in their lock files, so SQLite is compiled once.
 const WORKSPACES: [&str; 2] = ["node/sdk", "examples/retail"];
@@ -36,15 +35,12 @@ fn in_rust() -> Result<()> {
 
 fn in_typescript() -> Result<()> {
     let folder = paths::root().join("node/sdk/typescript");
-    // `cargo xtask setup` installs Node.js there if the machine's is too old.
-    let usual = env::var_os("PATH").unwrap_or_default();
-    let path = env::join_paths(
-        [paths::tools().join("node/bin")].into_iter().chain(env::split_paths(&usual)),
-    )?;
+    let path = node_js::path();
     let npm = |args: &[&str]| {
         command::run(Command::new("npm").env("PATH", &path).current_dir(&folder).args(args))
     };
-    match npm(&["install", "--no-package-lock", "--no-audit", "--no-fund", "--ignore-scripts"]) {
+    let install = ["install", "--no-package-lock", "--no-audit", "--no-fund", "--ignore-scripts"];
+    match node_js::install().and_then(|()| npm(&install)) {
         Ok(()) => npm(&["test"]),
         Err(error) => skipped::left_out("the TypeScript SDK", &format!("{error:#}")),
     }

@@ -11,6 +11,7 @@ use anyhow::Result;
 use crate::command;
 use crate::conda_package;
 use crate::models;
+use crate::node_js;
 use crate::packages;
 use crate::python_package;
 
@@ -27,7 +28,6 @@ const FOR_TESTS: &[(&str, &str)] = &[
 /// Servers and tools for the benchmark. With systemd, Debian's packages also start the servers as services.
 const FOR_BENCH: &[(&str, &str)] = &[
     ("nginx", "nginx"),
-    ("npm", "npm"),
     ("pg_ctlcluster", "postgresql"),
     ("redis-server", "redis-server"),
     ("strace", "strace"),
@@ -65,17 +65,14 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("tinyproxy", "tinyproxy-bin"),
 ];
 
-/// The toolchains of new projects in JavaScript, AssemblyScript and Python. The projects fetch the rest themselves.
-const TOOLCHAINS: &[(&str, &str)] = &[("npm", "npm"), (PIP, "python3-pip"), (VENV, "python3-venv")];
+/// The toolchain of new projects in Python. The projects fetch the rest themselves.
+const TOOLCHAINS: &[(&str, &str)] = &[(PIP, "python3-pip"), (VENV, "python3-venv")];
 
 /// Modules of Python that Debian packages separately. `venv` works only with `ensurepip`.
 const PIP: &str = "pip";
 const VENV: &str = "ensurepip";
 
 const ALL_FOR_TESTS: [&[(&str, &str)]; 3] = [FOR_TESTS, COUNTERPARTS, TOOLCHAINS];
-
-/// The oldest Node.js that `wattle build` accepts. Debian 12 has version 18.
-const OLDEST_NODE: u32 = 20;
 
 /// The time that a person has to interrupt the installation of system packages.
 const TIME_TO_INTERRUPT: Duration = Duration::from_secs(10);
@@ -129,11 +126,7 @@ pub(crate) fn downloads() {
     COLLECTOR.install_if_possible();
     MODBUS.install_if_possible();
     install_s3_if_possible();
-    if let Err(error) = install_node_if_old() {
-        eprintln!(
-            "warning: {error:#}. The tests of npm projects need Node.js {OLDEST_NODE} or later."
-        );
-    }
+    install_node_if_possible();
 }
 
 /// Installs the dependencies of benchmarks, where possible.
@@ -143,6 +136,7 @@ pub(crate) fn for_bench() {
     let lists = [FOR_TESTS, FOR_BENCH, nats, etcd];
     announce(&lists);
     lists.into_iter().for_each(optional);
+    install_node_if_possible();
 }
 
 impl PythonProgram {
@@ -172,14 +166,10 @@ fn install_s3_if_possible() {
     }
 }
 
-/// Installs Node.js from conda-forge into `target/tools`, if the machine's is too old.
-fn install_node_if_old() -> Result<()> {
-    let version = command::ask(Command::new("node").arg("--version")).unwrap_or_default();
-    let major = version.trim_start_matches('v').split('.').next().map(str::parse::<u32>);
-    if matches!(major, Some(Ok(OLDEST_NODE..))) {
-        return Ok(());
+fn install_node_if_possible() {
+    if let Err(error) = node_js::install() {
+        eprintln!("warning: {error:#}. Until then, npm projects can't be built or tested.");
     }
-    conda_package::install("node", "nodejs=22").map(drop)
 }
 
 fn optional(tools: &[(&str, &str)]) {
