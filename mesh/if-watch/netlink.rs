@@ -31,12 +31,13 @@ impl IfWatcher {
     pub fn new() -> io::Result<Self> {
         let groups = [MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr];
         let (connection, handle, changes) = new_multicast_connection(&groups)?;
-        let present = handle.address().get().execute();
+        let present = handle.address().dump().execute();
         let present = present.map_ok(RouteNetlinkMessage::NewAddress).map_err(io::Error::other);
-        let changes = changes.filter_map(async |(message, _)| match message.payload {
-            NetlinkPayload::InnerMessage(message) => Some(Ok(message)),
-            NetlinkPayload::Error(error) => Some(Err(error.to_io())),
-            _ => None,
+        let changes = changes.map_err(io::Error::other);
+        let changes = changes.try_filter_map(async |(message, _)| match message.payload {
+            NetlinkPayload::InnerMessage(message) => Ok(Some(message)),
+            NetlinkPayload::Error(error) => Err(error.to_io()),
+            _ => Ok(None),
         });
         let messages = present.chain(changes).boxed();
         Ok(Self { connection, messages, addresses: Addresses::default() })

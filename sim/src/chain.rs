@@ -15,7 +15,7 @@ mod updates;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::{CellName, NodeId, SiteName};
@@ -204,7 +204,7 @@ impl Run {
             }
             94..96 => self.drop_copy(&site),
             _ => {
-                let pilot = Some(site).filter(|_| self.rng.random_bool(0.5));
+                let pilot = self.rng.random_bool(0.5).then_some(site);
                 self.upgrade(pilot);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng as _, RngCore};
+use rand::{Rng as _, RngExt as _, TryRng};
 
 /// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014). Implemented
 /// here so that a seed gives the same run with any version of `rand`.
@@ -22,24 +22,27 @@ impl Seeded {
     }
 }
 
-impl RngCore for Seeded {
-    fn next_u32(&mut self) -> u32 {
-        (self.next_u64() >> 32) as u32
+impl TryRng for Seeded {
+    type Error = !;
+
+    fn try_next_u32(&mut self) -> Result<u32, !> {
+        Ok((self.next_u64() >> 32) as u32)
     }
 
-    fn next_u64(&mut self) -> u64 {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        Ok(mixed ^ (mixed >> 31))
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         for chunk in bytes.chunks_mut(8) {
             for (to, from) in chunk.iter_mut().zip(self.next_u64().to_le_bytes()) {
                 *to = from;
             }
         }
+        Ok(())
     }
 }
 

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::{CellName, ComponentId, Digest, Labels, NodeId, Subject};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::key::remembered::Remembered;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, KeyUsagePurpose,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -48,11 +48,11 @@ impl TestAuthority {
         let mut authority = params("Test authority", &[]);
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let authority = authority.self_signed(&authority_key).unwrap();
+        let authority = CertifiedIssuer::self_signed(authority, authority_key).unwrap();
         let issue = |mut params: CertificateParams, purpose| {
             params.extended_key_usages = vec![purpose];
             let key = KeyPair::generate().unwrap();
-            let certificate = params.signed_by(&key, &authority, &authority_key).unwrap();
+            let certificate = params.signed_by(&key, &authority).unwrap();
             Identity { certificate: certificate.pem(), key: key.serialize_pem() }
         };
         let server = params("localhost", &["localhost", "127.0.0.1"]);
@@ -87,6 +87,7 @@ impl TestAuthority {
 
     /// The server's side of TLS. It requires a client certificate of this authority.
     pub fn acceptor(&self) -> TlsAcceptor {
+        #[expect(deprecated, reason = "nodes use `ring` too")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = RootCertStore::empty();
         let parse = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();

@@ -56,19 +56,23 @@ macro_rules! name {
 
 name!(
     /// An app: what one manifest declares.
-    AppName, "an app's name"
+    AppName,
+    "an app's name"
 );
 name!(
     /// A component or a provider within its app.
-    LocalName, "a component's or provider's name"
+    LocalName,
+    "a component's or provider's name"
 );
 name!(
     /// One of several links of the same import.
-    LinkName, "a link's name"
+    LinkName,
+    "a link's name"
 );
 name!(
     /// A cell: the nodes that gossip with each other. It is the id of a site.
-    CellName, "a site's id"
+    CellName,
+    "a site's id"
 );
 
 impl LocalName {

@@ -121,7 +121,7 @@ impl Process {
     /// units are left as they are, since earlier command lines compare the record with their manifest.
     pub(super) fn normalize(&self, backend: &mut Backend) {
         let millis = u64::try_from(self.time.as_millis()).unwrap_or(u64::MAX);
-        let time = Some(format_millis(millis)).filter(|_| millis < 3_600_000);
+        let time = (millis < 3_600_000).then_some(format_millis(millis));
         for (name, units, normal) in [
             ("memory", &["B", "KiB", "MiB", "GiB"][..], format_size(self.memory_bytes)),
             ("time", &["ms", "s", "min"], time.unwrap_or_else(|| format!("{millis}ms"))),

@@ -57,7 +57,7 @@ fn utf8(file: &str, bytes: &[u8]) -> Result<String, ManifestError> {
 }
 
 fn utf16(file: &str, bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, ManifestError> {
-    let units = bytes.chunks_exact(2).filter_map(|pair| pair.try_into().ok().map(unit));
+    let units = bytes.as_chunks::<2>().0.iter().copied().map(unit);
     String::from_utf16(&units.collect::<Vec<u16>>()).map_err(|_| {
         Text { file, text: "" }
             .error(0..0, "this is neither UTF-8 nor UTF-16: save the file as UTF-8")

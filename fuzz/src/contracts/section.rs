@@ -82,7 +82,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let payload = artifact::sign_detached(&plain, &member()).unwrap();
     let mut unnamed = [&payload[..4], &[0x66, 1], &payload[7..39], &[1, 0x43, 0, 1, 0x40]].concat();
     unnamed.extend_from_slice(&payload[payload.len() - 64..]);
-    let unnamed = artifact::attach(&plain, &unnamed).map_or(once.clone(), |file| file);
+    let unnamed = artifact::attach(&plain, &unnamed).unwrap_or(once.clone());
     let mut changed = twice.clone();
     *changed.last_mut().unwrap() ^= 1;
     // As many signatures as there may be, all but one by others.

@@ -163,7 +163,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{HttpRoute, ProviderKind, RecordBody, VersionHealth};
 

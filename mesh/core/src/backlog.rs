@@ -190,7 +190,7 @@ mod tests {
 
     fn backlogs(waiting: u64, parked: u64) -> Backlogs {
         let one = ("chain".parse().unwrap(), Backlog { waiting, parked, ..Backlog::default() });
-        Some(one).filter(|_| waiting + parked > 0).into_iter().collect()
+        (waiting + parked > 0).then_some(one).into_iter().collect()
     }
 
     #[test]

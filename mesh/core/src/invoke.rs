@@ -32,7 +32,7 @@ pub use budget::{Budget, Budgets, MAX_BUDGETS};
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::LinkOptions;

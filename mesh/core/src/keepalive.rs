@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::control::Probe;
 
 use crate::line::{self, Transport};

@@ -68,7 +68,7 @@ mod unfit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, Envelope, Group};
 use wattle_contracts::trust::UnixMillis;

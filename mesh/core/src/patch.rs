@@ -126,7 +126,7 @@ fn window_log(bytes: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{RngCore as _, SeedableRng as _};
+    use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
 

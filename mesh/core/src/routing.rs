@@ -41,7 +41,7 @@ pub use selector::{MeshView, NodeSelector};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 

@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::record::{App, Hlc, Link, LinkKey, LinkOptions, LinkSpec, Version};
 use wattle_mesh_core::links::Links;

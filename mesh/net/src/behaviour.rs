@@ -1,5 +1,7 @@
 //! The swarm's behaviour: libp2p's protocols, connection limits, and our streams.
 
+#![expect(unreachable_code, reason = "libp2p's derived code forwards events that can't occur")]
+
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;

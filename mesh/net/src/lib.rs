@@ -75,7 +75,7 @@ pub use refusals::AdmissionRefusal;
 pub use service::{ArtifactReader, ArtifactSource, LoadedRecords, PeerService, RecordStore, Reply};
 pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Load, Runs, StartFailure};
 pub use tcp::{Proxy, ProxyError};
-pub use tls::crypto_provider;
+pub use tls::{crypto_provider, ring_provider};
 pub use versions::oldest_known_version;
 pub use view::{FoundBy, NodeStatus, NodeView, NodeViews, ReachReport, Seen, View};
 pub use wattle_mesh_core::transfers::{TransferKey, TransferProgress};

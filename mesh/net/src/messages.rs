@@ -28,7 +28,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, oneshot, watch};
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
@@ -182,7 +181,7 @@ impl Messenger {
             started: Instant::now(),
             ages,
             noted: Mutex::default(),
-            outbox: Mutex::new((outbox, SmallRng::from_os_rng())),
+            outbox: Mutex::new((outbox, rand::make_rng::<SmallRng>())),
             inbox: Mutex::new(inbox),
             turns: Mutex::default(),
             stream_writes: tokio::sync::Mutex::default(),

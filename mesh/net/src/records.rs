@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, oneshot, watch};
 use wattle_contracts::audit::AuditEvent;
@@ -68,7 +67,7 @@ pub(super) async fn start(
         view,
         clock: config.clock,
         started: Instant::now(),
-        rng: SmallRng::from_os_rng(),
+        rng: rand::make_rng(),
         store,
         peers,
         metrics,

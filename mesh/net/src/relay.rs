@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::call::{
     CallError, CallHeader, CallProof, CallRoute, ErrorKind, Relay, Source,
 };
@@ -53,7 +53,7 @@ impl Relays {
         metrics: &Arc<Metrics>,
     ) -> Self {
         let (peers, metrics) = (Arc::downgrade(peers), metrics.clone());
-        let mut random = SmallRng::from_os_rng();
+        let mut random = rand::make_rng::<SmallRng>();
         // Start far from overflow.
         let next = AtomicU64::new(random.random::<u64>() >> 1);
         let (run, taken, passing) = (random.random(), Mutex::default(), Mutex::default());

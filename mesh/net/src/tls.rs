@@ -13,7 +13,7 @@ use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{cipher_suite, default_provider};
+use rustls::crypto::ring::{self, cipher_suite};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -61,9 +61,15 @@ impl Cipher {
     }
 }
 
+/// The cryptography of `ring` alone, for connections to other programs.
+#[expect(deprecated, reason = "its replacement is a second cryptography library: see decision 66")]
+pub fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// The cryptography of connections between nodes: that of `ring`, with a post-quantum key exchange as the first choice.
 pub fn crypto_provider() -> CryptoProvider {
-    let mut provider = default_provider();
+    let mut provider = ring_provider();
     provider.kx_groups.insert(0, &X25519MlKem768);
     provider
 }
@@ -278,9 +284,9 @@ mod tests {
     #[test]
     fn a_peer_without_the_post_quantum_key_exchange_costs_no_round_trip() {
         let (certificate, key) = generate(&Keypair::generate_ed25519()).unwrap();
-        let key = default_provider().key_provider.load_private_key(key).unwrap();
+        let key = ring_provider().key_provider.load_private_key(key).unwrap();
         let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key));
-        let server = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let server = ServerConfig::builder_with_provider(Arc::new(ring_provider()))
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_no_client_auth()
@@ -295,7 +301,7 @@ mod tests {
     fn the_certificate_of_another_or_a_chain_is_refused_by_both_sides() {
         let made = || generate(&Keypair::generate_ed25519()).unwrap();
         let ((own, key), (other, _)) = (made(), made());
-        let key = default_provider().key_provider.load_private_key(key).unwrap();
+        let key = ring_provider().key_provider.load_private_key(key).unwrap();
         for shown in [vec![other.clone()], vec![own, other]] {
             let shown = Arc::new(SingleCertAndKey::from(CertifiedKey::new(shown, key.clone())));
             let (mut client, mut server) = node(Cipher::Aes);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints,
-    SanType,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    NameConstraints, PublicKeyData as _, SanType,
 };
 use rustls::pki_types::PrivateKeyDer;
 use wattle_contracts::id::Digest;
@@ -127,7 +127,7 @@ impl Certified {
         // Issuers derive the name from the key, and could sign for no other.
         let name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
         let is_own = name == Some(&Level::Root.name(&key))
-            && parsed.public_key().raw == key.public_key_der();
+            && parsed.public_key().raw == key.subject_public_key_info();
         if is_own { Ok(root) } else { Err(CertificateError::ForeignRoot) }
     }
 
@@ -159,9 +159,9 @@ impl Certified {
         validity: Validity,
     ) -> Result<Self, CertificateError> {
         let issuer_key = KeyPair::try_from(issuer_key)?;
-        // The library takes only the issuer's name from this certificate, and that follows from the key.
-        let issuer = level.params(&issuer_key, validity).self_signed(&issuer_key)?;
-        Ok(Self::new(&params.signed_by(key, &issuer, &issuer_key)?, key))
+        // The library takes only the issuer's name and key usages from these parameters, and the name follows from the key.
+        let issuer = Issuer::new(level.params(&issuer_key, validity), issuer_key);
+        Ok(Self::new(&params.signed_by(key, &issuer)?, key))
     }
 }
 

@@ -33,6 +33,7 @@ const PUBLIC: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 
 
 const HTTP: &[u8] = b"http/1.1";
 
+#[expect(deprecated, reason = "its replacement is a second cryptography library: see decision 66")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -59,10 +59,9 @@ impl From<TlsError> for SettingsError {
 
 /// Builds the client configuration that `settings` describe.
 pub(crate) fn tls(settings: &Settings) -> Result<ClientConfig, TlsError> {
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(trusted_authorities(settings)?);
+    let builder = ClientConfig::builder_with_provider(Arc::new(wattle_mesh_net::ring_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(trusted_authorities(settings)?);
     with_client_certificate(builder, settings)
 }
 

@@ -121,7 +121,7 @@ impl BundleWriter {
 impl OpenSection {
     fn end_part(&mut self) -> Option<PackEvent> {
         let (hash, size) = std::mem::replace(&mut self.part, (Context::new(&SHA256), 0));
-        let digest = Some(digest_of(hash)).filter(|_| size > 0)?;
+        let digest = (size > 0).then_some(digest_of(hash))?;
         self.section.parts.push(Part { digest, size });
         Some(PackEvent::EndPart(digest))
     }

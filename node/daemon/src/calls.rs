@@ -38,8 +38,8 @@ mod websocket;
 
 use std::sync::Arc;
 
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_mesh_core::outbox::OutboxWriter;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
@@ -118,7 +118,7 @@ impl CallRouter {
             http_client,
             tracer,
             logs,
-            outbox_writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
+            outbox_writer: OutboxWriter::new(rand::make_rng::<SmallRng>().random()),
             reader_turns: ReaderTurns::default(),
             chosen_replicas: Default::default(),
             socket_quotas: sockets::SocketQuotas::new(),

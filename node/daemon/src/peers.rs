@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKind};
@@ -35,7 +34,7 @@ impl PeerClient {
         Self {
             state,
             tracer,
-            routes: Mutex::new((Router::new(), SmallRng::from_os_rng())),
+            routes: Mutex::new((Router::new(), rand::make_rng::<SmallRng>())),
             counts: PeerCallCounts::default(),
             departures: Mutex::default(),
         }

@@ -259,7 +259,7 @@ impl Upgrader {
                 Ok(()) => match self.unpack(upgrade, file).await {
                     Ok(release) => {
                         _ = progress.send(Ok(release));
-                        return std::future::pending().await;
+                        std::future::pending::<!>().await;
                     }
                     Err(error) => {
                         (MissingProgram::UnpackFailed(Arc::new(error)), UNPACK_RETRY_DELAY)

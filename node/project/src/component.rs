@@ -37,7 +37,7 @@ pub fn componentize<'a>(
     }
     if let Some(interfaces) = interfaces.filter(|_| !is_typed) {
         let (resolve, world) = wit::read(interfaces).map_err(chained)?;
-        embed_component_metadata(module.to_mut(), &resolve, world, StringEncoding::UTF8)
+        embed_component_metadata(module.to_mut(), &resolve, world, StringEncoding::UTF8, false)
             .map_err(chained)?;
     }
     let adapter = if is_command {

@@ -114,7 +114,7 @@ fn table_section(
                     function += u32::from(matches!(import?.ty, TypeRef::Func(_)));
                 }
             }
-            Payload::CodeSectionStart { range, .. } => code_start = range.start,
+            Payload::CodeSectionStart { unchecked_range, .. } => code_start = unchecked_range.start,
             Payload::CodeSectionEntry(body) => {
                 builder.add(function, &body, code_start)?;
                 function += 1;
@@ -141,7 +141,7 @@ impl TableBuilder<'_, '_> {
         &mut self,
         function: u32,
         body: &FunctionBody<'_>,
-        code_start: usize,
+        code_start: u64,
     ) -> Result<(), LineTableError> {
         let mut previous = Vec::new();
         for operator in body.get_operators_reader()?.into_iter_with_offsets() {
@@ -151,8 +151,7 @@ impl TableBuilder<'_, '_> {
                 continue;
             };
             // DWARF addresses count from the start of the code section.
-            let frames =
-                self.own_frames((at - code_start) as u64).map_err(LineTableError::Dwarf)?;
+            let frames = self.own_frames(at - code_start).map_err(LineTableError::Dwarf)?;
             let (first, rows) = ((at - body.range().start) as u32, &mut self.table.rows);
             if frames == previous {
                 rows.iter_mut().rev().take(frames.len()).for_each(|row| row.last = first);

@@ -106,7 +106,7 @@ impl Shared {
     pub(crate) fn take_memory(&self, bytes: usize) -> bool {
         let most = self.limits.memory_together;
         let with = |taken: usize| taken.checked_add(bytes).filter(|taken| *taken <= most);
-        self.memory.fetch_update(Ordering::Relaxed, Ordering::Relaxed, with).is_ok()
+        self.memory.try_update(Ordering::Relaxed, Ordering::Relaxed, with).is_ok()
     }
 
     /// Linear memory of all instances, in bytes.

@@ -78,7 +78,7 @@ fn common(config: &EngineConfig, abi: Abi) -> Config {
         .wasm_memory64(false)
         .wasm_custom_page_sizes(false)
         .wasm_wide_arithmetic(false)
-        .wasm_shared_everything_threads(false)
+        .wasm_compact_imports(false)
         .wasm_stack_switching(false)
         .wasm_gc(false)
         .wasm_component_model_error_context(false)
@@ -87,6 +87,8 @@ fn common(config: &EngineConfig, abi: Abi) -> Config {
         .wasm_component_model_memory64(false)
         .wasm_component_model_fixed_length_lists(false)
         .wasm_component_model_implements(false)
+        .wasm_component_model_canonical_names(false)
+        .wasm_component_model_accessors(false)
         // Calls are five times cheaper without it, and nothing in WASI 0.2 needs it.
         .concurrency_support(abi.is_async())
         .epoch_interruption(!config.deterministic)

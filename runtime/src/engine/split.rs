@@ -4,6 +4,8 @@
 
 mod module;
 
+use std::ops::Range;
+
 use std::convert::Infallible;
 
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
@@ -96,7 +98,7 @@ impl Split {
                 _ => {}
             }
             let (id, range) = section.as_section()?;
-            component.section(&RawSection { id, data: bytes.get(range)? });
+            component.section(&RawSection { id, data: slice(bytes, &range)? });
         }
         (!shared.is_empty()).then(|| Self {
             component: component.finish(),
@@ -106,6 +108,11 @@ impl Split {
             shared_data,
         })
     }
+}
+
+/// The part of a file at the parser's offsets.
+fn slice<'a>(bytes: &'a [u8], range: &Range<u64>) -> Option<&'a [u8]> {
+    bytes.get(usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?)
 }
 
 /// Declares the import of a module, whose type is the component's core type number `index`.
@@ -136,7 +143,9 @@ impl<'a> Outline<'a> {
             match &payload {
                 Payload::Version { .. } => depth += 1,
                 Payload::End(_) => depth = depth.checked_sub(1)?,
-                Payload::CodeSectionStart { range, .. } => outline.code_size += range.len(),
+                Payload::CodeSectionStart { unchecked_range, .. } => {
+                    outline.code_size += slice(bytes, unchecked_range)?.len();
+                }
                 Payload::CustomSection(_) => {}
                 _ if depth == 1 => outline.add(payload, bytes)?,
                 // A nested component may be instantiated many times, so its modules can't be counted.
@@ -150,7 +159,7 @@ impl<'a> Outline<'a> {
     fn add(&mut self, section: Payload<'a>, bytes: &'a [u8]) -> Option<()> {
         match &section {
             Payload::ModuleSection { unchecked_range, .. } => {
-                self.modules.push(CoreModule::of(bytes.get(unchecked_range.clone())?)?);
+                self.modules.push(CoreModule::of(slice(bytes, unchecked_range)?)?);
             }
             Payload::InstanceSection(instances) => {
                 for instance in instances.clone() {

@@ -46,10 +46,6 @@ const SMALL_PIECE: usize = 4 << 10;
 type Rest = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
 impl WasiHttpHooks for ActiveCall {
-    fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
-        FORBIDDEN_HEADERS.contains(name)
-    }
-
     fn forbidden_header_filter(&mut self) -> ForbiddenHeaderFilter {
         FORBIDDEN.clone()
     }

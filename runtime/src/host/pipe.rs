@@ -114,7 +114,7 @@ impl OutputStream for CommandStream {
         let CommandOutput { room, left, .. } = &self.output;
         let size = bytes.len() as u64;
         let take = |left: u64| left.checked_sub(size);
-        if left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+        if left.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             let message =
                 format!("it wrote more than {} MiB, the limit of one run", MAX_OUTPUT >> 20);
             let error = CallError::new(ErrorKind::Trapped, message);

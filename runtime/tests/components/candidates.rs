@@ -15,7 +15,7 @@ fn actor_of(wit: &str, module: &str, node: &Arc<Node>) -> Arc<Actor> {
     let package = resolve.push_str("test.wit", wit).unwrap();
     let world = resolve.select_world(&[package], None).unwrap();
     let mut module = wat::parse_str(module).unwrap();
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     let bytes = ComponentEncoder::default().module(&module).unwrap().encode().unwrap();
     actor(&component(&engine(), &bytes), "t/old", node)
 }

@@ -45,7 +45,7 @@ pub(crate) fn relay() -> Vec<u8> {
                 (global.set $next (i32.add (global.get $next) (local.get 3)))))"#
     ))
     .unwrap();
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     ComponentEncoder::default().module(&module).unwrap().encode().unwrap()
 }
 

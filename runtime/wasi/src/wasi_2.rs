@@ -19,7 +19,7 @@ impl HasData for HasTable {
     type Data<'a> = &'a mut ResourceTable;
 }
 
-/// The version of the WASI 0.2 packages that wasmtime 48 implements.
+/// The version of the WASI 0.2 packages that wasmtime implements.
 pub const WASI: &str = "0.2.12";
 
 /// The functions and resources of one interface in a linker. A later definition replaces an earlier one.

@@ -19,7 +19,7 @@ use crate::http::{MAX_METHOD, NO_HOST};
 use crate::shadow::{replace, returned};
 use crate::{HostInterface, StoreData, interfaces, sockets};
 
-/// The version of the packages that wasmtime 48 implements.
+/// The version of the packages that wasmtime implements.
 pub(crate) const WASI: &str = "0.3.0";
 
 /// All interfaces of this version.

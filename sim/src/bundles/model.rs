@@ -15,7 +15,7 @@ mod store;
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use wattle_contracts::key::remembered::Remembered;
 use wattle_contracts::record::{

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::{CellName, InviteKey, Labels, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{

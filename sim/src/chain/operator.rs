@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::id::{CellName, ConfigName, LabelSelector, Labels, NodeId, SiteName};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::{CellName, NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, Group, GroupSite};
 use wattle_contracts::record::DrainReport;

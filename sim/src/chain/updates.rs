@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::{
     AppName, CellName, ComponentId, ConfigName, Digest, LabelCondition as _, Labels, LocalName,
     NodeId, PublisherKey,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Subject};
 use wattle_contracts::message::{MAX_BODY, OutboxError, OutboxPlan, Published};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::MigrationStatus;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlStatement,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;

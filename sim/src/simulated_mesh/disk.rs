@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::{AppName, CellName, NodeId, Subject};
 use wattle_contracts::message::Group;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::time::Time;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::control::{Control, Probe, RecordMessage};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::Record;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::call::CallHeader;
 use wattle_contracts::control::{Control, Probe};
 use wattle_contracts::wire;

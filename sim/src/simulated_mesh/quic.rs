@@ -15,7 +15,7 @@ use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire;
 use wattle_mesh_core::line::Transport;

@@ -7,7 +7,7 @@ mod administration;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_contracts::store_identity::Incarnation;
 use wattle_mesh_core::merge::{

@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{AppName, ComponentId, ContractId, NodeId};
 use wattle_contracts::message::{

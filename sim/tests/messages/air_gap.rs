@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;

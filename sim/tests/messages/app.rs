@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_contracts::key::SigningKey;

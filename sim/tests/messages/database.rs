@@ -1,6 +1,6 @@
 //! An SQLite database in memory, with its backups.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rusqlite::backup::Backup;
 use rusqlite::types::Value;
 use rusqlite::{Connection, Row, params_from_iter};

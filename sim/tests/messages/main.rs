@@ -29,7 +29,7 @@ mod steps;
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::stores::EpochDirectory;
 use wattle_mesh_core::time::Time;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, Group, GroupSite};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_mesh_core::outbox::{

@@ -3,7 +3,7 @@
 //! Transactions that share a sync are visible in their database before they are durable. The database holds back each reply
 //! to the log until its sync has ended. The log on a node instead waits until its driver reports a write.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_mesh_core::outbox::OutboxWriter;
 
 use crate::database::Database;

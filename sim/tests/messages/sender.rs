@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply};

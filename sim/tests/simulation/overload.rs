@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::time::Time;
 use wattle_sim::SimulatedMesh;

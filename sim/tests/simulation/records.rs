@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::seq::index;
 use wattle_contracts::id::Digest;
 use wattle_contracts::record::{RecordBody, RecordKey, Version};

@@ -36,7 +36,7 @@ pub(crate) async fn connect(said: &str) -> Result<(Connection, Endpoint)> {
 pub(crate) async fn accept() -> Result<(Connection, Endpoint)> {
     let made = rcgen::generate_simple_self_signed(vec![NAME.into()])?;
     let certificate = made.cert.der().clone();
-    let key = PrivatePkcs8KeyDer::from(made.key_pair.serialize_der());
+    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
     let config = ServerConfig::with_single_cert(vec![certificate.clone()], key.into())?;
     let endpoint = Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into())?;
     helper::ready(&format!("{} {}", endpoint.local_addr()?.port(), hex::encode(&certificate)))?;

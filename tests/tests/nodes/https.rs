@@ -26,7 +26,7 @@ pub(crate) async fn connect(
     let mut roots = RootCertStore::empty();
     let trusted = rustls::pki_types::CertificateDer::from_pem_file(&certificate.file).unwrap();
     roots.add(trusted).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(wattle_mesh_net::ring_provider());
     let config =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.unwrap().with_root_certificates(roots).with_no_client_auth();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rustix::fs::getxattr;
 use rustix::process::Signal;
 use tokio::time::sleep;

@@ -16,7 +16,7 @@ mod planted;
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use wattle_tests::seeds;
 
 use self::cluster::Cluster;

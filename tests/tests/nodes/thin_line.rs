@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use wattle_tests::network::{Network, Shape};
 use wattle_tests::requirement::networks;
 use wattle_tests::wait::{PATIENCE, eventually, holds};

@@ -167,7 +167,7 @@ impl ReferencePlan {
         for (at, node) in remote.ranked.iter().take(count).enumerate() {
             let is_mine =
                 place.is_some_and(|place| at % ours.len() == place || place % theirs == at);
-            remote_peers.extend(Some(*node).filter(|_| is_mine));
+            remote_peers.extend(is_mine.then_some(*node));
         }
         if step > 0 && !remote.ranked.is_empty() {
             let seeker = own[step % own.len()];

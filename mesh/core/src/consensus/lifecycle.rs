@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::consensus::{
     Base, Body, Entry, EntryKind, Lineage, Member, Position, RaftKind, RaftMessage,
 };

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::{EntryKind, Position};
 use wattle_contracts::wire;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::StateRole;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::consensus::{Body, Member, Position, RaftKind, RaftMessage};
 

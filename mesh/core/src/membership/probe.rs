@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng;
 use rand::seq::IteratorRandom as _;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::control::Probe;
 use wattle_contracts::id::NodeId;
 
@@ -335,7 +335,7 @@ impl Prober {
                     **node != target && answers(watch) && !excluded.contains(node)
                 })
                 .map(|(node, _)| *node);
-            asked.relays = others.choose_multiple(rng, config.relays);
+            asked.relays = others.sample(rng, config.relays);
             let ask =
                 |relay: &NodeId| Action::Send(*relay, Probe::PingFor { nonce: *nonce, target });
             out.extend(asked.relays.iter().map(ask));

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
 
@@ -216,9 +216,9 @@ fn a_partition_into_halves_causes_no_probe_storm() {
     let nodes = 40;
     let mut world = World::new(nodes, 1);
     world.run(Duration::from_secs(4), FAIR);
-    for a in 0..nodes {
-        for b in 0..nodes {
-            world.passes[a][b] = (a < nodes / 2) == (b < nodes / 2);
+    for (a, row) in world.passes.iter_mut().enumerate() {
+        for (b, passes) in row.iter_mut().enumerate() {
+            *passes = (a < nodes / 2) == (b < nodes / 2);
         }
     }
     world.run(Duration::from_secs(5), FAIR);
@@ -280,7 +280,7 @@ fn a_relayed_response_does_not_override_a_new_direct_connection() {
         };
         let asked = at(100, false, None).into_iter().find_map(|action| match action {
             Action::Send(to, Probe::PingFor { nonce, target }) => {
-                Some(nonce).filter(|_| (to, target) == (near, far))
+                ((to, target) == (near, far)).then_some(nonce)
             }
             _ => None,
         });

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng;
 use rand::seq::IteratorRandom as _;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
@@ -240,7 +240,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let is_busy =
             now < gossip.busy_until || !gossip.missed.is_empty() || up.iter().any(is_older);
         let count = if is_busy { EXCHANGES_PER_ROUND } else { 1 };
-        let mut peers = self.near_peers().choose_multiple(rng, count);
+        let mut peers = self.near_peers().sample(rng, count);
         // The order of a sample is not random, and the budget may end it early.
         rand::seq::SliceRandom::shuffle(peers.as_mut_slice(), rng);
         let pause = if is_busy {

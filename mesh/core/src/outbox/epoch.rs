@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::trust::UnixMillis;
 
 /// Number of low bits of a sequence that count within its epoch.

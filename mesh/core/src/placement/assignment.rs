@@ -143,8 +143,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;
+    use rand::SeedableRng as _;
     use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
 

@@ -3,8 +3,8 @@ mod services;
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{Digest, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{App, Hlc, Record, RecordBody, RecordKey, UpdatePolicy};

@@ -294,7 +294,7 @@ impl Records {
         let foreign: Vec<RecordKey> = foreign.map(|record| record.key.clone()).collect();
         let since = self.leaves.foreign_since.take().unwrap_or(now);
         if now.since(since) < FOREIGN_REPORT_LIFETIME {
-            self.leaves.foreign_since = Some(since).filter(|_| !foreign.is_empty());
+            self.leaves.foreign_since = (!foreign.is_empty()).then_some(since);
             return;
         }
         for key in foreign {

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::control::{
     ElementId, ElementRange, NOTHING, RangeHashes, RangeTags, RecordMessage,
 };

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::control::{ElementId, RecordMessage};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Hlc, RecordBody};

@@ -12,7 +12,7 @@
 //!
 //! So a link may send a call away from a node that could have served it locally.
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use wattle_contracts::id::{LabelCondition, Labels, NodeId};
 use wattle_contracts::record::{LinkOptions, ProviderSpec};
 

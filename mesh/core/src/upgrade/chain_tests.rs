@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{
     Hlc, Upgrade, UpgradeOutcome, UpgradePlace, UpgradeReport, UpgradeState, Window,

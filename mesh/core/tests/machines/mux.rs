@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 use wattle_contracts::call::{
     CallError, CallHeader, CallRoute, Encoding, ErrorKind, Relay, Source, TraceContext,
 };

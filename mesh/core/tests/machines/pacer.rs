@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_mesh_core::pacer::{Grant, MIN_GRANT_BYTES, Pacer, Pacing};
 use wattle_mesh_core::time::Time;
 

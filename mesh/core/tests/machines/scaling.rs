@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{ComponentId, Digest, Labels, NodeId, PublisherKey};
 use wattle_contracts::record::{App, ComponentSpec, FromNode, LimitSpec, ReplicaRange};
 use wattle_mesh_core::placement::Candidate;

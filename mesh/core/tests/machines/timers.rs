@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{LocalName, NodeId};
 use wattle_contracts::record::{App, TimerRun, TimerRuns, TimerSpec};
 use wattle_contracts::trust::UnixMillis;

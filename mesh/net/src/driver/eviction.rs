@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::oneshot;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::NodeId;

@@ -5,8 +5,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use libp2p::swarm::{Config as SwarmConfig, Swarm};
-use rand::SeedableRng as _;
-use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use wattle_contracts::id::NodeId;
@@ -130,7 +128,7 @@ pub(crate) async fn start(
         swarm: swarm(&config, &cell_directory, &registry, &refusals, &metrics, &lines, &dialler)?,
         lines: lines.clone(),
         started: Instant::now(),
-        rng: SmallRng::from_os_rng(),
+        rng: rand::make_rng(),
         peers: peers.clone(),
         metrics: metrics.clone(),
         link_config: link_config(&config, &service, &relays, &registry, &metrics),

@@ -8,6 +8,8 @@ use wattle_contracts::record::{App, RecordBody};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_mesh_core::replicator::{DISK_RETRY_DELAY, MAX_POSTPONED_PUTS};
 
+use rand::SeedableRng as _;
+
 use super::*;
 use crate::audit::NoAudit;
 use crate::cell_directory::CellDirectory;

@@ -9,9 +9,11 @@ use std::sync::Arc;
 
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
-use rcgen::{CertificateParams, CustomExtension, DistinguishedName, PKCS_ECDSA_P256_SHA256};
+use rcgen::{
+    CertificateParams, CustomExtension, DistinguishedName, PKCS_ECDSA_P256_SHA256,
+    PublicKeyData as _,
+};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
@@ -50,7 +52,7 @@ pub(super) fn generate(
     host: &Keypair,
 ) -> io::Result<(CertificateDer<'static>, PrivateKeyDer<'static>)> {
     let key = rcgen::KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
-    let signed = [SIGNING_PREFIX, &key.public_key_der()].concat();
+    let signed = [SIGNING_PREFIX, &key.subject_public_key_info()].concat();
     let signature = host.sign(&signed).map_err(io::Error::other)?;
 
     // A sequence of two octet strings, which `host_key_owner` reads.
@@ -82,7 +84,7 @@ pub(super) fn check_is_libp2p(shown: &CertificateDer<'_>) -> Result<(), Error> {
 pub(super) fn owner(shown: &CertificateDer<'_>) -> Result<PeerId, Error> {
     let certificate = parse(shown)?;
     let key = certificate.public_key();
-    let schemes = default_provider().signature_verification_algorithms.mapping.iter();
+    let schemes = super::ring_provider().signature_verification_algorithms.mapping.iter();
     let algorithms = schemes.filter(|(scheme, _)| SCHEMES.contains(scheme));
     let is_self_signed = algorithms.filter_map(|(_, all)| all.first()).any(|algorithm| {
         let (signed, signature) = (&certificate.tbs_certificate, &certificate.signature_value.data);
@@ -105,7 +107,7 @@ pub(super) fn check_signature(
     }
     let certificate = parse(shown)?;
     let key = SubjectPublicKeyInfoDer::from(certificate.public_key().raw);
-    let algorithms = default_provider().signature_verification_algorithms;
+    let algorithms = super::ring_provider().signature_verification_algorithms;
     verify_tls13_signature_with_raw_key(message, &key, signed, &algorithms)
 }
 

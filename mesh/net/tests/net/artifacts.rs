@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::Digest;
 use wattle_mesh_net::{FetchError, Mesh, TrafficKind, WantedArtifact, WrongData};
 

@@ -96,7 +96,9 @@ impl Containers for S3 {
                 self.client.request(&action, &[], Bytes::new())
             } else {
                 let action = place.bucket.create_bucket(&self.client.credentials);
-                self.client.request(&action, &[], action.body().into())
+                let body =
+                    action.body().map_err(|error| self.client.failure(&error.to_string()))?;
+                self.client.request(&action, &[], body.into())
             };
             match self.ask(request).await {
                 Err(failure) if failure.code != "BucketAlreadyOwnedByYou" => Err(failure.into()),

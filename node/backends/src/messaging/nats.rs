@@ -110,7 +110,7 @@ impl Nats {
         };
         let received = async {
             match &self.source {
-                Some(source) => Ok(source.receive(&self.endpoint, &closer, session).await),
+                Some(source) => source.receive(&self.endpoint, &closer, session).await,
                 None => live::receive(&self.endpoint, &connection, session).await,
             }
         };

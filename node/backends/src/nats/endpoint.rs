@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rustls::ClientConfig;
@@ -90,7 +89,7 @@ impl Endpoint {
     /// order, which spreads the nodes among them.
     pub(crate) async fn connect(&self) -> Result<Connection, Error> {
         let mut servers: Vec<&Server> = self.servers.iter().collect();
-        servers.shuffle(&mut SmallRng::from_os_rng());
+        servers.shuffle(&mut rand::make_rng::<SmallRng>());
 
         let mut failure = Error::Connect("its name has no address".into());
         for server in servers {

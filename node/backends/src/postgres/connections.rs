@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use postgres_protocol::message::backend::Message;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use tokio::net::lookup_host;
@@ -178,7 +177,7 @@ impl Connections {
 
     fn shuffle<T>(&self, items: &mut [T]) {
         if self.address.is_shuffled {
-            items.shuffle(&mut SmallRng::from_os_rng());
+            items.shuffle(&mut rand::make_rng::<SmallRng>());
         }
     }
 }

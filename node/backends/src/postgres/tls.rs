@@ -47,7 +47,7 @@ impl Tls {
         }
         // As in libpq, a named authority is checked in every mode.
         let is_checked = mode >= SslMode::VerifyCa || settings.contains_key(AUTHORITY);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(wattle_mesh_net::ring_provider());
         let verifier = Verifier {
             authorities: is_checked.then(|| trusted_authorities(settings)).transpose()?,
             checks_name: mode == SslMode::VerifyFull,

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result};
 use http::{HeaderMap, HeaderName, StatusCode, header};
-use rand::TryRngCore as _;
-use rand::rngs::OsRng;
+use rand::TryRng as _;
+use rand::rngs::SysRng;
 use tokio::sync::watch;
 use wattle_contracts::id::Digest;
 
@@ -94,7 +94,7 @@ impl Guard {
 /// Generates an unguessable token.
 fn token() -> Result<String> {
     let mut bytes = [0; TOKEN_BYTES];
-    OsRng.try_fill_bytes(&mut bytes).context("can't get random numbers from the system")?;
+    SysRng.try_fill_bytes(&mut bytes).context("can't get random numbers from the system")?;
     Ok(Digest::of(&bytes).hex())
 }
 

@@ -28,7 +28,7 @@ pub(super) fn run<T: Send>(
 ) -> Result<T> {
     let timeout = timeout()?;
     // `reqwest` uses the provider of the process. This fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = wattle_mesh_net::ring_provider().install_default();
     let transfer = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let outcome = runtime.block_on(async {

@@ -53,7 +53,7 @@ impl Webhook {
         let is_encrypted = url.uri().scheme_str() == Some("https");
         let roots =
             if is_encrypted { authorities::of_this_machine() } else { RootCertStore::empty() };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(wattle_mesh_net::ring_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

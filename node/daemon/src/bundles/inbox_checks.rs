@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::{CargoKind, Holding};
@@ -74,7 +73,7 @@ impl Bundles {
                 group.app
             )
         }));
-        if !fit_log_holdings(&mut all, max_size, &mut SmallRng::from_os_rng()) {
+        if !fit_log_holdings(&mut all, max_size, &mut rand::make_rng::<SmallRng>()) {
             warnings.push(
                 "some checks for restored inboxes did not fit: if that recurs, raise or omit `--max-size`".into(),
             );

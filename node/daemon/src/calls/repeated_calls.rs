@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,7 +28,7 @@ pub(crate) struct Repeats {
 
 impl Repeats {
     pub(crate) fn new() -> Self {
-        let state = Mutex::new((Budgets::default(), SmallRng::from_os_rng()));
+        let state = Mutex::new((Budgets::default(), rand::make_rng::<SmallRng>()));
         Self { state, retried: AtomicU64::new(0), hedged: AtomicU64::new(0) }
     }
 

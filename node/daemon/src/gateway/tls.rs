@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use rustls::ServerConfig;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::time::Instant;
@@ -45,17 +45,18 @@ pub(super) struct Served(RwLock<Option<Arc<CertifiedKey>>>);
 impl Tls {
     /// Shows clients whichever certificate `served` has. Without one, their handshakes fail.
     pub(super) fn new(served: Arc<Served>) -> Result<Self, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_cert_resolver(served);
+        let mut config =
+            ServerConfig::builder_with_provider(Arc::new(wattle_mesh_net::ring_provider()))
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_cert_resolver(served);
         config.alpn_protocols = [&b"h2"[..], b"http/1.1"].map(Vec::from).into();
         Ok(Self(TlsAcceptor::from(Arc::new(config))))
     }
 
     /// Reads the certificate, which must be usable now.
     pub(super) fn load(files: CertificateFiles) -> Result<(Self, Renewal)> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(wattle_mesh_net::ring_provider());
         let contents = files.read()?;
         let certificate = files.parse(&contents, &provider)?;
         let served = Arc::<Served>::default();

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
@@ -95,7 +94,7 @@ impl SecretService {
             .filter(|node| node.is_reachable() && (is_offline || secret.is_for(node.id)));
         let mut holders: Vec<_> = holders.collect();
         if is_offline {
-            holders.shuffle(&mut SmallRng::from_os_rng());
+            holders.shuffle(&mut rand::make_rng::<SmallRng>());
         }
         // Other shops come last, so that a stolen one can't use up the attempts.
         let rights = mesh.rights();

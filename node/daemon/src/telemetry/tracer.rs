@@ -8,8 +8,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::call::{CallError, TraceContext};
 
 use super::outlet::ExportQueue;
@@ -191,7 +191,7 @@ impl SpanError for CallError {
 
 /// Ids need not be secret: a cheap source of randomness will do.
 fn random<T>(draw: impl FnOnce(&mut SmallRng) -> T) -> T {
-    thread_local!(static RANDOM: RefCell<SmallRng> = RefCell::new(SmallRng::from_os_rng()));
+    thread_local!(static RANDOM: RefCell<SmallRng> = RefCell::new(rand::make_rng::<SmallRng>()));
     RANDOM.with_borrow_mut(draw)
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn keep_stated(state: &NodeState, mesh: &Mesh) -> Infallible {
 
         sleep(READ_INTERVAL).await;
         if is_settled && records.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

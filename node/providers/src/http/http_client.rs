@@ -73,7 +73,7 @@ impl HttpClient {
         if authorities.is_empty() {
             tracing::info!("this machine trusts no certificate authority: HTTPS will fail");
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(wattle_mesh_net::ring_provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .context("can't set up TLS for outgoing requests")?

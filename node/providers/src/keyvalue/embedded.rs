@@ -25,6 +25,7 @@ impl<'a> EmbeddedStore<'a> {
     }
 
     /// [`Store::handle`] without a box, for a caller that follows a store that has left.
+    #[expect(clippy::result_large_err, reason = "the request is handed back, to be sent elsewhere")]
     pub(super) fn try_handle(
         self,
         request: KeyValueRequest,

@@ -261,6 +261,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         self.0.restore_pauses().admit(store, data, request.operation.is_write()).await
     }
 
+    #[expect(clippy::result_large_err, reason = "the request is handed back, to be sent elsewhere")]
     async fn try_handle(
         self,
         store: &ComponentId,

@@ -309,6 +309,8 @@ mod damage_tests;
 
 #[cfg(test)]
 mod tests {
+    use redb::ReadableTable as _;
+
     use super::*;
 
     const TABLE: redb::TableDefinition<'_, u32, u32> = redb::TableDefinition::new("test");

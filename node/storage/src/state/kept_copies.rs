@@ -1,7 +1,7 @@
 //! The notes about data that was set aside. They are in the table of the replicas' logs, where Wattle 0.3 ignores them.
 
 use anyhow::Result;
-use redb::{TableError, WriteTransaction};
+use redb::{ReadableTable as _, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::StoreInstance;
@@ -44,7 +44,7 @@ impl ReplicaLogs {
                 table => table?,
             };
             let mut found = Vec::new();
-            for row in table.range::<&str>(FIRST_KEY..END_KEY)? {
+            for row in table.range(FIRST_KEY..END_KEY)? {
                 let (key, value) = row?;
                 let name = key.value().strip_prefix(FIRST_KEY).and_then(|name| name.parse().ok());
                 found.extend(name.zip(serde_json::from_slice(value.value()).ok()));

@@ -117,6 +117,7 @@ impl KeyValueTables {
 
     /// Executes `request` in the store of `provider`, whose home is this node. A change is on disk when this returns.
     /// Changes wait during the last phase of a move. A request that this node does not serve is returned.
+    #[expect(clippy::result_large_err, reason = "the request is handed back, to be sent elsewhere")]
     pub async fn handle(
         &self,
         provider: &ComponentId,

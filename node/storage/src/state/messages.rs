@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use redb::{ReadableTable as _, Table, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -182,7 +181,7 @@ fn begin_epoch(
     let mut table = transaction.open_table(NEXT)?;
     let next = table.get(())?.map_or(0, |next| next.value());
     let newest = transaction.open_table(HEADS)?.last()?.map(|(key, _)| key.value());
-    let (next, random) = (next.max(newest.unwrap_or(0)), &mut SmallRng::from_os_rng());
+    let (next, random) = (next.max(newest.unwrap_or(0)), &mut rand::make_rng::<SmallRng>());
     let epoch = Epoch::after_restore(next, wall, has_older_peers, random);
     table.insert((), *epoch.sequences().start())?;
     Ok(())

@@ -1,7 +1,7 @@
 //! Small values that the node rewrites often. Each write costs the disk one block.
 
 use anyhow::Result;
-use redb::{TableDefinition, TableError};
+use redb::{ReadableTable as _, TableDefinition, TableError};
 
 use super::Database;
 use super::database::{Routine, Subject};

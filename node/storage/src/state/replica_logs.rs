@@ -136,7 +136,7 @@ impl ReplicaLogs {
             let read = super::catch_damage(|| {
                 let first = entry_key(&storage, base + 1);
                 let end = entry_key(&storage, end);
-                let rows = table.range::<&str>(&*first..&*end)?;
+                let rows = table.range(&*first..&*end)?;
                 let older = rows.map(|row| Ok(wire::decode::<Entry>(row?.1.value())?));
                 older.chain(newest.into_iter().map(Ok)).collect::<Result<Vec<_>>>()
             });
@@ -157,7 +157,7 @@ impl ReplicaLogs {
         }
         Database::read_again(|| {
             let (read, newer) = self.read(storage)?;
-            let row = read.open_table(REPLICAS)?.get(&*stamp_key(&storage.to_string()))?;
+            let row = read.open_table(REPLICAS)?.get_owned(&*stamp_key(&storage.to_string()))?;
             let saved =
                 row.map(|row| wire::decode::<(Progress, Stamp)>(row.value())).transpose()?;
             let newer = newer.and_then(|it| Some((Progress::of(&it.meta), it.stamp?)));
@@ -170,7 +170,7 @@ impl ReplicaLogs {
     pub fn last_write(&self, storage: &ComponentId) -> Option<UnixMillis> {
         let read = Database::read_again(|| {
             let (read, newer) = self.read(storage)?;
-            let row = read.open_table(REPLICAS)?.get(&*time_key(&storage.to_string()))?;
+            let row = read.open_table(REPLICAS)?.get_owned(&*time_key(&storage.to_string()))?;
             let saved = row.and_then(|row| wire::decode(row.value()).ok());
             Ok(newer.and_then(|it| it.last_write).or(saved))
         });
@@ -215,9 +215,7 @@ impl ReplicaLogs {
         let first = format!("{storage}\0");
         let end = format!("{storage}\x01");
         let delete = move |transaction: &WriteTransaction| {
-            Ok(transaction
-                .open_table(REPLICAS)?
-                .retain_in::<&str, _>(&*first..&*end, |_, _| false)?)
+            Ok(transaction.open_table(REPLICAS)?.retain_in(&*first..&*end, |_, _| false)?)
         };
         self.database.write(delete).await
     }
@@ -253,7 +251,7 @@ pub(super) fn lose_tail(transaction: &WriteTransaction) -> Result<()> {
             let storage = name.storage.to_string();
             let first = entry_key(&storage, 0);
             let end = entry_key(&storage, u64::MAX);
-            table.retain_in::<&str, _>(&*first..&*end, |_, _| false)?;
+            table.retain_in(&*first..&*end, |_, _| false)?;
 
             let Saved { meta, .. } = meta.without_log();
             let head = Head::V1 { name, last: meta.base.position.index, meta };
@@ -275,7 +273,7 @@ fn heads(
 ) -> Result<Vec<(ReplicaName, Meta)>> {
     let mut found = Vec::new();
     let mut from = String::new();
-    while let Some(row) = table.range::<&str>(&*from..)?.next().transpose()? {
+    while let Some(row) = table.range(&*from..)?.next().transpose()? {
         let storage = row.0.value().split('\0').next().unwrap_or_default().to_owned();
         if let Some(head) = table.get(&*head_key(&storage))? {
             let Head::V1 { name, meta, .. } = wire::decode(head.value())?;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{ComponentId, NodeId};
 
 /// Maximum number of open sessions.
@@ -28,7 +28,7 @@ impl StoreSessions {
             return None;
         }
         // The id is unguessable, so a node that knows it got it from the operator.
-        let id = SmallRng::from_os_rng().random();
+        let id = rand::make_rng::<SmallRng>().random();
         open.insert(id, (store, node));
         Some(StoreSession { id, all: Arc::clone(self) })
     }

@@ -101,7 +101,7 @@ impl Followers {
             let is_current = Epoch(stamp.epoch).incarnation()
                 >= desired.deletions().incarnation(past.instance());
             let log = (!last.is_snapshot).then_some((stamp.epoch, stamp.term, index));
-            Some(OfficeCopy { log, ..past.describe().ok()? }).filter(|_| is_current)
+            is_current.then_some(OfficeCopy { log, ..past.describe().ok()? })
         };
 
         let mut all = self.all();

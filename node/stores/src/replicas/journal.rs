@@ -329,7 +329,7 @@ impl Journal {
 #[cfg(test)]
 pub(super) mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use wattle_mesh_core::following::EffectStamp;
 
     use super::*;

@@ -139,7 +139,7 @@ impl<R: Send + Sync + 'static> StreamProducer<StoreData> for RowStream<R> {
         _finish: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
         let Self { types, rows, convert, .. } = self.get_mut();
-        let wanted = rows.by_ref().take(destination.remaining(store).unwrap_or(1));
+        let wanted = rows.by_ref().take(destination.remaining(store)?.unwrap_or(1));
         destination.set_buffer(wanted.map(|row| convert(types, row)).collect::<Vec<_>>().into());
         let is_over = rows.as_slice().is_empty();
         Poll::Ready(Ok(if is_over { StreamResult::Dropped } else { StreamResult::Completed }))

@@ -32,7 +32,7 @@ impl<'a> CoreModule<'a> {
         for payload in Parser::new(0).parse_all(bytes) {
             let payload = payload.ok()?;
             if let Some((id, range)) = payload.as_section() {
-                sections.push(RawSection { id, data: bytes.get(range)? });
+                sections.push(RawSection { id, data: super::slice(bytes, &range)? });
             }
             match payload {
                 Payload::ImportSection(all) => add(all.count()),

@@ -40,7 +40,7 @@ fn importing(mut resolve: Resolve, interfaces: &[&str]) -> Vec<u8> {
     text += r#"(memory (export "memory") 1)
         (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) unreachable)"#;
     let mut module = wat::parse_str(format!("(module {text})")).unwrap();
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     ComponentEncoder::default().module(&module).unwrap().encode().unwrap()
 }
 

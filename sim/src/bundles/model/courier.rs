@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use rand::RngExt as _;
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{ClockCorrection, Version};

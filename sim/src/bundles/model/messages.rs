@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::bundle::Holding;
 use wattle_contracts::id::{CellName, Labels, NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, Group, GroupSite};

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;

@@ -1,6 +1,6 @@
 //! The model's port calls. The line may end at any step, so only some nodes get to exchange their data.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::Run;
 

@@ -1,6 +1,6 @@
 //! The model's each-side store, with a replica on every node. Those of the site begin without the data.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueRequest};
 use wattle_mesh_core::bundles::Exchange;
 use wattle_mesh_core::merge::{Difference, Dot, Part, Replica, Stage, Vector, name_of};

@@ -1,6 +1,6 @@
 //! The changes of `each-side` stores in bundles. A bundle is a pull whose request is the last inventory.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{CellName, ComponentId, Labels};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};

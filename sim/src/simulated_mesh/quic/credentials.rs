@@ -13,7 +13,7 @@ use quinn_proto::{
     ClientConfig, ConnectionId, ConnectionIdGenerator, Endpoint, EndpointConfig, ServerConfig,
     TransportConfig, ValidationTokenConfig, VarInt,
 };
-use rand::RngCore as _;
+use rand::Rng as _;
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519};
 use ring::{hkdf, hmac};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

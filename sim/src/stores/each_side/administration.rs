@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
 use wattle_mesh_core::merge::{Admission, Replica, Selection, Stage};

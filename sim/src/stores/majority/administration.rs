@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::consensus::Lineage;
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::trust::UnixMillis;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_mesh_core::consensus::{Recalled, RequestTag};
 
 use super::data::{Effect, LISTS, List, Values};

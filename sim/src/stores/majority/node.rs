@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::consensus::{EntryKind, Message};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::ProviderSpec;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::consensus::{EntryKind, Member};
 use wattle_contracts::id::Labels;
 use wattle_contracts::record::{

@@ -1,6 +1,6 @@
 //! A node's records, and the model of the daemon's use of [`wattle_mesh_core::stores`].
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::consensus::{Lineage, Message};
 use wattle_contracts::record::{StoreDeletion, StoreEvent, StoreEventKind};
 use wattle_contracts::store_identity::Incarnation;

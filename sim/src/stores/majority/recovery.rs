@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::consensus::Lineage;
 use wattle_mesh_core::consensus::{KnownNode, Replica, Standing};
 use wattle_mesh_core::deployment::{MemberData, holds_only_copy};

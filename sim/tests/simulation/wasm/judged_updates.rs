@@ -2,7 +2,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_sim::rng::Seeded;
 
 use super::*;

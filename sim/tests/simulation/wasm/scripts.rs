@@ -1,6 +1,6 @@
 //! Real components among scripted devices, HTTP servers and brokers.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_sim::RunResult;
 use wattle_sim::outside::Pattern;
 use wattle_sim::rng::Seeded;

@@ -53,7 +53,7 @@ impl ServerCertVerifier for Gullible {
 
 /// Opens a TLS connection to `at` without verifying the server.
 pub(crate) async fn tls(at: SocketAddr) -> TlsStream<TcpStream> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(wattle_mesh_net::ring_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 use wattle_tests::node::meet;
 use wattle_tests::seeds;

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_mesh_core::placement::{Candidate, place_replicas};
@@ -68,11 +68,11 @@ impl Schedule {
         let except = |node| -> Vec<usize> { (0..count).filter(|other| *other != node).collect() };
         let mut labels = vec![Labels::new(); count];
         let batch_nodes = rng.random_range(2..=3);
-        add_label(&mut labels, "web", all.choose_multiple(rng, 3));
-        add_label(&mut labels, "batch", all.choose_multiple(rng, batch_nodes));
+        add_label(&mut labels, "web", all.sample(rng, 3));
+        add_label(&mut labels, "batch", all.sample(rng, batch_nodes));
         let courier = first_choice(seed, "courier", "batch", &labels);
         let disks = if restarts_home(seed) { vec![courier] } else { except(courier) };
-        add_label(&mut labels, "disk", disks.choose_multiple(rng, 2));
+        add_label(&mut labels, "disk", disks.sample(rng, 2));
 
         let counter = first_choice(seed, "counter", "web", &labels);
         let with_component = if rng.random_ratio(2, 3) { courier } else { counter };
@@ -80,7 +80,7 @@ impl Schedule {
         targets.shuffle(rng);
         let [cut, killed] = targets;
         let companions = rng.random_range(0..=count - 3);
-        add_label(&mut labels, "far", except(cut).choose_multiple(rng, companions).chain([&cut]));
+        add_label(&mut labels, "far", except(cut).sample(rng, companions).chain([&cut]));
 
         let slow_gateway = *except(courier).choose(rng).unwrap();
         Self { seed, labels, events: draw_events(rng), killed, restarted: courier, slow_gateway }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use wattle_tests::clock::{DAY, HOUR};
 use wattle_tests::wait::{eventually, holds};
 
@@ -178,8 +178,9 @@ fn largest_file(path: &Path) -> Option<(u64, PathBuf)> {
 fn flip_bits(path: &Path, text: &str, rng: &mut SmallRng) {
     let (mut bytes, file) =
         (fs::read(path).unwrap(), File::options().write(true).open(path).unwrap());
-    let mut pages: Vec<_> = bytes.chunks_exact_mut(PAGE).enumerate().skip(1).collect();
-    pages.retain(|(_, page)| String::from_utf8_lossy(page).contains(text));
+    let mut pages: Vec<_> =
+        bytes.as_chunks_mut::<PAGE>().0.iter_mut().enumerate().skip(1).collect();
+    pages.retain(|(_, page)| String::from_utf8_lossy(&page[..]).contains(text));
     pages.shuffle(rng);
     let count = pages.len().div_ceil(2);
     for (number, page) in pages.into_iter().take(count) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// The names of the nodes. Steps refer to them by index.
 pub(super) const NODES: [&str; 4] = ["a", "b", "c", "d"];

@@ -40,7 +40,8 @@ impl Outbox {
     /// The sequences under which the unhandled rows of `group` may have waited before.
     pub(in crate::outbox) fn former_sequences(&self, group: &Group) -> Vec<RangeInclusive<u64>> {
         if self.has_unplaced_rows() {
-            return vec![0..=self.next];
+            let everything = 0..=self.next;
+            return vec![everything];
         }
 
         let queues = [group.clone(), bereft_queue(&group.declared())];

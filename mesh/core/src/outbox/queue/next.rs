@@ -231,7 +231,7 @@ impl Queue {
         let sends = !self.ready.is_empty();
         let moves = |since: Option<Time>| Some(since.filter(|_| sends)?.plus(config.move_after));
         let (away, refused) = (moves(self.away), moves(self.refused));
-        let held = Some(self.held_until).filter(|_| sends);
+        let held = sends.then_some(self.held_until);
         let drained = self.referral.and_then(|referral| referral.drains_until);
         let all =
             [later, away, refused, held, drained].into_iter().flatten().filter(|at| *at > now);

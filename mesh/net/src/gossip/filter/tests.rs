@@ -1,5 +1,3 @@
-use chitchat::Serializable as _;
-
 use super::*;
 
 fn syn(ids: &[ChitchatId]) -> Vec<u8> {

@@ -35,7 +35,7 @@ fn web_server() -> tokio_rustls::TlsAcceptor {
     let mut names = rcgen::CertificateParams::default();
     names.distinguished_name.push(rcgen::DnType::CommonName, "Corp Inspection");
     let certificate = names.self_signed(&key).unwrap().der().clone();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::ring_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -135,7 +135,7 @@ impl Upload {
         let etags = etags.iter().map(String::as_str);
         let credentials = Some(&client.credentials);
         let action = place.bucket.complete_multipart_upload(credentials, key, id, etags);
-        let body = action.clone().body();
+        let body = action.clone().body().map_err(|error| client.failure(&error.to_string()))?;
         client.request(&action, &[], body.into())
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use indicatif::ProgressBar;
-use rand::Rng as _;
+use rand::RngExt as _;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::{Manifest, quoted};
 use wattle_sim::explore::{self, FailingSeed};

@@ -19,7 +19,7 @@ const ALPHABETS_END: u16 = 0x600;
 /// Reads the value in a file, without its final line break and its byte order mark.
 pub(super) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut value = unmarked(whole(path, MAX_FILE)?);
-    for end in [b'\n', b'\r'] {
+    for end in *b"\n\r" {
         if value.last() == Some(&end) {
             value.pop();
         }

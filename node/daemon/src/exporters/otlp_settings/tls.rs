@@ -40,7 +40,7 @@ impl TlsFiles<'_> {
         } else if is_encrypted {
             roots = authorities::of_this_machine();
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(wattle_mesh_net::ring_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);

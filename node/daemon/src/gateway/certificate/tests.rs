@@ -1,10 +1,9 @@
-use rustls::crypto::ring;
-
 use super::fixture::Pair;
 use super::*;
 
 fn load(files: &CertificateFiles) -> Result<Certificate, String> {
-    let parsed = files.read().and_then(|read| files.parse(&read, &ring::default_provider()));
+    let parsed =
+        files.read().and_then(|read| files.parse(&read, &wattle_mesh_net::ring_provider()));
     parsed.map_err(|error| format!("{error:#}"))
 }
 

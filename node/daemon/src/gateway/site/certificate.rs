@@ -9,7 +9,6 @@ use anyhow::{Context as _, Result};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use wattle_contracts::id::CellName;
@@ -182,13 +181,13 @@ fn sign(
     }
 
     let key = PrivatePkcs8KeyDer::from(own.key.to_vec());
-    Ok(CertifiedKey::from_der(chain, key.into(), &ring::default_provider())?)
+    Ok(CertifiedKey::from_der(chain, key.into(), &wattle_mesh_net::ring_provider())?)
 }
 
 fn verify(root: &str, chain: &[CertificateDer<'_>], host: &str, moment: Duration) -> Result<()> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(pem::certificates(root.as_bytes())?);
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(wattle_mesh_net::ring_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build()?;
 
     let (own, intermediates) = chain.split_first().context("the chain is empty")?;

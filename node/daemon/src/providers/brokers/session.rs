@@ -6,8 +6,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,7 @@ impl Keeper {
                 delay = FIRST_RETRY_DELAY;
             }
             // Jitter keeps nodes that were disconnected together from reconnecting together.
-            let pause = delay.mul_f64(SmallRng::from_os_rng().random_range(0.5..1.0));
+            let pause = delay.mul_f64(rand::make_rng::<SmallRng>().random_range(0.5..1.0));
             self.end.run_until_cancelled(sleep(pause)).await;
             delay = (delay * 2).min(MAX_RETRY_DELAY);
         }
@@ -232,7 +232,7 @@ impl Keeper {
             tokio::select! {
                 Ok(()) = problem.changed() => {}
                 Ok(()) = left_at_broker.changed() => self.providers.state.wake_scheduler(),
-                else => return pending().await,
+                else => pending::<!>().await,
             }
         }
     }

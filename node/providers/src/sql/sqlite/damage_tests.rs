@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rusqlite::Connection;
 use wattle_node_storage::state::IsCancelled;
 

@@ -63,7 +63,7 @@ impl AppUsage {
     /// Charges `bytes` of heap. Returns false if that would exceed the limit.
     pub(super) fn take_heap(&self, bytes: usize) -> bool {
         let add = |used: usize| used.checked_add(bytes).filter(|total| *total <= MAX_HEAP);
-        self.heap.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.heap.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     pub(super) fn release_heap(&self, bytes: usize) {
@@ -190,7 +190,7 @@ impl FileCharge {
         let limit = free.saturating_sub(more).max(MIN_DISK);
         let add = |used: u64| used.checked_add(more).filter(|total| *total <= limit);
         let disk = &self.quota.app.disk;
-        let is_granted = disk.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+        let is_granted = disk.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
         if is_granted {
             *bytes += more;
         } else {

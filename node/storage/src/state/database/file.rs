@@ -159,7 +159,7 @@ impl DatabaseFile {
                 anyhow::bail!("it is being read");
             }
         };
-        let compacted = database.compact();
+        let compacted = database.compact(redb::CompactionMode::Balanced);
         *open = Some(Arc::new(database));
         compacted?;
         Ok((before, self.size()?))
@@ -254,7 +254,7 @@ fn open_verified(path: &Path) -> Result<redb::Database> {
         file.metadata()?.len() == 0 || last.is_some_and(|last| !last.is_corrected),
         Unsound::Header
     );
-    let backend = VerifiedFile::new(file, commits)?;
+    let backend = VerifiedFile::new(file, commits);
     let is_recovering = Arc::clone(&backend.is_recovering);
     let memory = memory();
     let checking = Checking::new(path, memory / 2);

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use redb::{ReadTransaction, TableDefinition, TableError, TableHandle as _, WriteTransaction};
+use redb::{
+    ReadTransaction, ReadableTable as _, TableDefinition, TableError, TableHandle as _,
+    WriteTransaction,
+};
 use serde::{Deserialize, Serialize};
 use wattle_node_local::store_report::Damage;
 

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Error, Result, anyhow};
 use parking_lot::Mutex;
 use redb::backends::FileBackend;
-use redb::{BackendError, DatabaseError, StorageBackend};
+use redb::{BackendError, StorageBackend};
 
 use super::pages::{Commit, Expected, MAX_FAILED_CORRECTIONS, PAGE_BYTES, PageRef, TreePage};
 use crate::state::note_damage;
@@ -80,12 +80,12 @@ fn page_index(offset: u64) -> usize {
 
 impl VerifiedFile {
     /// The backend for `file`, whose header describes `commits`.
-    pub(super) fn new(file: File, commits: [Option<Commit>; 2]) -> Result<Self, DatabaseError> {
+    pub(super) fn new(file: File, commits: [Option<Commit>; 2]) -> Self {
         let mut state = State::default();
         let commits = commits.into_iter().rev().flatten();
         state.learn(commits.flat_map(|commit| [commit.tables, commit.system]).flatten());
         let (state, is_recovering) = (Mutex::new(state), Arc::default());
-        Ok(Self { file: FileBackend::new(file)?, state, is_recovering })
+        Self { file: FileBackend::new(file), state, is_recovering }
     }
 
     /// Whether `page` holds the right bytes afterwards.
@@ -130,7 +130,7 @@ impl fmt::Debug for VerifiedFile {
 }
 
 impl StorageBackend for VerifiedFile {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         // redb verifies the header itself.
         if offset < PAGE_BYTES as u64 {
             return self.file.read(offset, out);
@@ -145,30 +145,30 @@ impl StorageBackend for VerifiedFile {
         note_damage();
         // Unwinding a second time would abort the process.
         if std::thread::panicking() {
-            return Err(io::Error::other(DamagedPage { offset }));
+            return Err(io::Error::other(DamagedPage { offset }).into());
         }
         resume_unwind(Box::new(DamagedPage { offset }))
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let expected = Expected::written(data);
         self.state.lock().expect(offset, expected);
         self.file.write(offset, data)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

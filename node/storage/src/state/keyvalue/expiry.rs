@@ -79,9 +79,7 @@ pub(super) fn set(
 /// Removes some rows of a store, and returns their size in bytes.
 pub(super) fn remove_part(table: &mut WritableExpiries<'_>, store: &str) -> Result<u64> {
     let mut names = Vec::new();
-    for row in
-        table.range::<&str>(&*format!("{store}\0")..&*format!("{store}\x01"))?.take(PART_ROWS)
-    {
+    for row in table.range(&*format!("{store}\0")..&*format!("{store}\x01"))?.take(PART_ROWS) {
         names.push(row?.0.value().to_owned());
     }
     for name in &names {
@@ -103,7 +101,7 @@ pub(super) fn expired(
         Some((bucket.to_owned(), key.to_owned()))
     };
     let mut keys = Vec::new();
-    for row in table.range::<&str>(&*first..&*end)?.take(PART_ROWS) {
+    for row in table.range(&*first..&*end)?.take(PART_ROWS) {
         keys.push(key_of(row?.0.value()).context("the expiry of a key is malformed")?);
     }
     Ok(keys)
@@ -135,7 +133,7 @@ impl KeyValueTables {
         };
         let (mut stores, mut from) = (Vec::new(), String::new());
         loop {
-            let Some(row) = table.range::<&str>(&*from..)?.next().transpose()? else {
+            let Some(row) = table.range(&*from..)?.next().transpose()? else {
                 return Ok(stores);
             };
             let store = store_of_expiry(row.0.value().as_bytes()).unwrap_or_default().to_owned();

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
+use redb::ReadableTable as _;
 use wattle_contracts::id::ComponentId;
 
 use super::KeyValueTables;

@@ -46,7 +46,7 @@ impl<T: ReadableTable<&'static str, &'static [u8]>> Rows for T {
     }
 
     fn visit(&self, from: &str, until: &str, visit: &mut Visit<'_>) -> Result<()> {
-        for row in self.range::<&str>(from..)? {
+        for row in self.range(from..)? {
             let (name, row) = row?;
             if name.value() >= until || !visit(name.value(), row.value())? {
                 break;

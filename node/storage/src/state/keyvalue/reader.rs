@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use anyhow::Result;
-use redb::{AccessGuard, ReadOnlyTable};
+use redb::{AccessGuard, ReadOnlyTable, ReadableTable as _};
 use wattle_contracts::provider::StoredValue;
 
 use super::deferred::{Changes, merged};
@@ -102,7 +102,7 @@ impl RowReader {
         let after_store = Bound::Excluded((&*next_store, "", ""));
         let end = last.map_or(after_store, |last| Bound::Included(self.name(last)));
 
-        let found = self.values.as_ref().map(|values| values.range::<Name<'_>>((start, end)));
+        let found = self.values.as_ref().map(|values| values.range((start, end)));
         let stored = found.transpose()?.into_iter().flatten().map(|row| {
             let (name, value) = row?;
             let (_, bucket, key) = name.value();

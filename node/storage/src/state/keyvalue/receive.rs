@@ -189,11 +189,7 @@ impl KeyValueTables {
         self.guard.load(&self.database)?;
         let of = store.to_owned();
         let change = move |transaction: &WriteTransaction| {
-            let has_values = match transaction
-                .open_table(VALUES)?
-                .range::<(&str, &str, &str)>((&*of, "", "")..)?
-                .next()
-            {
+            let has_values = match transaction.open_table(VALUES)?.range((&*of, "", "")..)?.next() {
                 Some(row) => row?.0.value().0 == of,
                 None => false,
             };

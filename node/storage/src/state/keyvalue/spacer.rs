@@ -36,7 +36,7 @@ pub(super) fn insert(table: &mut WritableValues<'_>, store: &str, incoming: usiz
                 return Ok(false);
             }
             // A store with a single key has nothing to pack, and keeps that key alone in its leaf.
-            let mut rows = table.range::<(&str, &str, &str)>((store, "", "")..(&*name, "", ""))?;
+            let mut rows = table.range((store, "", "")..(&*name, "", ""))?;
             Ok(!value.is_empty() || incoming > 1 || rows.nth(1).is_some())
         };
         // A damaged page here must not fail a write to another one.

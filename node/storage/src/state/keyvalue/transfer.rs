@@ -77,7 +77,7 @@ impl KeyValueTables {
     pub(super) fn stores_with_rows(&self) -> Result<Vec<String>> {
         let Some(table) = self.all_values()? else { return Ok(Vec::new()) };
         let (mut found, mut from) = (Vec::<String>::new(), String::new());
-        while let Some(row) = table.range::<(&str, &str, &str)>((&*from, "", "")..)?.next() {
+        while let Some(row) = table.range((&*from, "", "")..)?.next() {
             let name = row?.0.value().0.to_owned();
             // The smallest name that sorts after this one.
             from = format!("{name}\0");
@@ -117,7 +117,7 @@ impl KeyValueTables {
         }
         crate::state::Database::read_again(|| {
             let Some(table) = self.values(store)? else { return Ok(false) };
-            match table.range::<(&str, &str, &str)>((store, "", "")..)?.next() {
+            match table.range((store, "", "")..)?.next() {
                 Some(row) => Ok(row?.0.value().0 == store),
                 None => Ok(false),
             }
@@ -200,7 +200,7 @@ pub(super) fn following(after: Option<&KeyOf>) -> KeyOf {
 /// Removes some rows of a store, and returns their size in bytes.
 fn remove_part(table: &mut WritableValues<'_>, store: &str) -> Result<u64> {
     let (mut names, mut bytes) = (Vec::<KeyOf>::new(), 0);
-    for row in table.range::<(&str, &str, &str)>((store, "", "")..)? {
+    for row in table.range((store, "", "")..)? {
         let (name, value) = row?;
         let (of, bucket, key) = name.value();
         if of != store || names.len() >= PART_ROWS || bytes >= 4 * PART_BYTES {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use wattle_contracts::record::{App, Hlc, RecordBody};
 use wattle_mesh_core::records::{Limits, Output, Records};
 

@@ -135,7 +135,7 @@ fn load_without_tail(file: &Path) -> Saved {
     let [(_, meta)] = heads(&table).unwrap().try_into().unwrap();
     let first = entry_key("shop/a", 0);
     let end = entry_key("shop/a", u64::MAX);
-    let rows = table.range::<&str>(&*first..&*end).unwrap();
+    let rows = table.range(&*first..&*end).unwrap();
     Saved { meta, entries: rows.map(|row| wire::decode(row.unwrap().1.value()).unwrap()).collect() }
 }
 

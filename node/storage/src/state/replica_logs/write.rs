@@ -123,7 +123,7 @@ impl LogWrite {
             if after < upto {
                 let first = entry_key(&storage, after + 1);
                 let stop = entry_key(&storage, upto + 1);
-                table.retain_in::<&str, _>(&*first..&*stop, |_, _| false)?;
+                table.retain_in(&*first..&*stop, |_, _| false)?;
             }
         }
         for entry in &self.entries {

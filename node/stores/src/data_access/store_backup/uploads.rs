@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use ring::digest::{Context as Hasher, SHA256};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
@@ -92,7 +92,7 @@ impl Uploads {
         let hasher = Mutex::new(Hasher::new(&SHA256));
         let file = Arc::new(UploadedFile { folder: self.scratch()?.into(), hasher, replace });
         File::create(file.path())?;
-        let (id, expires) = (SmallRng::from_os_rng().random(), Instant::now() + IDLE_TIMEOUT);
+        let (id, expires) = (rand::make_rng::<SmallRng>().random(), Instant::now() + IDLE_TIMEOUT);
         let mut all = self.lock();
         // This one takes the place of an interrupted attempt.
         all.retain(|_, other| other.store != *store);

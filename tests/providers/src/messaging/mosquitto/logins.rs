@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -15,11 +15,11 @@ async fn mqtt_works_with_a_private_authority_and_a_client_certificate() {
     let mut authority = CertificateParams::new([]).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "plant authority");
-    let authority = authority.self_signed(&authority_key).unwrap();
+    let authority = CertifiedIssuer::self_signed(authority, authority_key).unwrap();
     let [of_server, (certificate, key)] = ["127.0.0.1", "node.example"].map(|name| {
         let (key, params) =
             (KeyPair::generate().unwrap(), CertificateParams::new([name.into()]).unwrap());
-        (params.signed_by(&key, &authority, &authority_key).unwrap().pem(), key.serialize_pem())
+        (params.signed_by(&key, &authority).unwrap().pem(), key.serialize_pem())
     });
     let authority = authority.pem();
     let server = Mosquitto::start(|folder| {

@@ -47,9 +47,10 @@ fn compile(build: &Path, bindings: &Files, sources: &Sources) -> Result<Vec<u8>>
         objects.push(object);
     }
     let module = linker::link(&objects, &build.join("counter_c.core.wasm"))?;
-    let encoder = ComponentEncoder::default().validate(true).module(&module);
-    encoder
-        .and_then(|mut encoder| encoder.encode())
+    ComponentEncoder::default()
+        .validate(true)
+        .module(&module)
+        .and_then(ComponentEncoder::encode)
         .context("converting the C guest to a component")
 }
 

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa};
 
 use super::*;
 
@@ -112,10 +112,10 @@ async fn a_private_authority_a_client_certificate_and_a_token_are_used() {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "authority");
-    let authority = authority.self_signed(&authority_key).unwrap();
+    let authority = CertifiedIssuer::self_signed(authority, authority_key).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    let certificate = certificate.signed_by(&key, &authority, &authority_key).unwrap();
+    let certificate = certificate.signed_by(&key, &authority).unwrap();
     let (authority, certificate, key) = (authority.pem(), certificate.pem(), key.serialize_pem());
     let folder = tempfile::tempdir().unwrap();
     let mut config = format!(

@@ -9,7 +9,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rusqlite::ffi::{self, sqlite3_vfs};
 use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, OpenFlags};

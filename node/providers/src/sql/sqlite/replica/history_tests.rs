@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use proptest::prelude::{ProptestConfig, any, proptest};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use wattle_contracts::provider::{SqlErrorKind, SqlReply};

@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 
 use super::effect::Effect;
 use super::lead::Lead;
@@ -30,7 +30,7 @@ impl<'a> Stream<'a> {
         Self {
             lead,
             view,
-            transaction: SmallRng::from_os_rng().random(),
+            transaction: rand::make_rng::<SmallRng>().random(),
             length: 0,
             samples: Vec::new(),
         }

@@ -1,8 +1,7 @@
 use std::time::Duration;
 
-use chitchat::{ChitchatMessage, DeletionStatus, Deserializable as _, VersionedValue};
+use chitchat::{ChitchatMessage, DeletionStatus, VersionedValue};
 use proptest::prelude::*;
-use rand::Rng as _;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_net::gossip::{chitchat_config, synthetic};
