@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 
 use crate::{command, conda_package, paths};
 
-/// The oldest Node.js that `wattle build` accepts. Debian 12 has version 18.
+/// The oldest Node.js that the templates and the SDK's tests accept. Debian 12 has version 18.
 const OLDEST: u32 = 26;
 
 /// Installs Node.js from conda-forge, unless a suitable one exists. It replaces an older copy in `target/tools`.
