@@ -49,6 +49,7 @@ pub use self::receipts::{Recalled, Receipts, RequestTag};
 pub use self::saved::{DiskWrite, Meta, Saved, Standing};
 pub use self::succession::{Choice, TakeOverError};
 pub use self::timeline::Timeline;
+pub use self::timing::FULL_LINE_SILENCE;
 pub use self::work::{Work, Worked};
 use crate::time::Time;
 

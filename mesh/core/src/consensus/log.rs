@@ -91,6 +91,11 @@ impl Log {
         excess.map_or(self.base.index, |entry| entry.index)
     }
 
+    /// The size of all entries.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Appends `entries`, in place of any at their indexes and after.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };

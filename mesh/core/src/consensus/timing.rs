@@ -27,7 +27,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 
 /// The time for which a leader waits instead for a tiebreaker whose node is alive. Its messages may queue on a full line, and a
 /// new tenure would only send the same load again.
-const FULL_LINE_SILENCE: Duration = Duration::from_secs(20);
+pub const FULL_LINE_SILENCE: Duration = Duration::from_secs(20);
 
 /// The time without requests after which the store sleeps.
 const IDLE_TIME: Duration = Duration::from_secs(1);
@@ -128,6 +128,7 @@ impl Replica {
     fn expects_quorum(&self, now: Time) -> bool {
         let is_behind_full_line = |one: &Member| {
             one.is_tiebreaker
+                && !self.members.lost.contains(&one.id)
                 && self.wait_for(now, one.id) < FULL_LINE_SILENCE
                 && self.members.placement().is_some_and(|known| known.is_alive(one.node))
         };
@@ -308,7 +309,9 @@ impl Replica {
     fn may_sleep(&self, now: Time) -> bool {
         let last = self.log().last().index;
         let is_current = |id| self.matched(id) == last && self.is_responsive(now, id);
-        let is_silent = |id| self.has_listened(now) && !self.is_responsive(now, id);
+        // Without a majority it stays awake, so that its wait for a tiebreaker ends.
+        let is_silent =
+            |id| self.has_listened(now) && self.has_quorum(now) && !self.is_responsive(now, id);
         let is_ready = |id| match self.batching.is_for(id) {
             true => self.matched(id) == last,
             false => is_current(id) || is_silent(id),

@@ -274,6 +274,15 @@ impl Replica {
         if matches!(job, Job::Open) {
             self.data.is_missing = matches!(result, Worked::Missing(_));
         }
+        let result = match result {
+            // The log is in memory too, so it can't stand in for the data without limit.
+            Worked::Flushed(Some(0))
+                if self.log().bytes() > self.data.max_log_bytes * LOG_FACTOR_FOR_COPY =>
+            {
+                Worked::Damaged("its disk has lost a write: restart the node".into())
+            }
+            result => result,
+        };
         match (job, result) {
             (Job::Obsolete, _) => {}
             (Job::Restore, Worked::Damaged(why) | Worked::Mismatch(why) | Worked::Failed(why)) => {

@@ -28,6 +28,7 @@ struct Node {
     value: u8,
     kept: Vec<(Aside, u8)>,
     is_disk_full: bool,
+    has_lost_write: bool,
 }
 
 impl Node {
@@ -42,11 +43,11 @@ impl Node {
                 }
             }
             Work::Flush if self.is_disk_full => return Worked::Failed("the disk is full".into()),
-            Work::Flush => return Worked::Flushed(None),
+            Work::Flush => return Worked::Flushed(self.has_lost_write.then_some(0)),
             Work::Read(..) => return Worked::Piece(vec![0, self.value].into(), None),
             Work::Checksum(..) => return Worked::Checksum(self.value.into(), None),
             Work::SetAside(aside) if self.value != 0 => self.kept.push((*aside, self.value)),
-            Work::Clear => self.value = 0,
+            Work::Clear => (self.value, self.has_lost_write) = (0, false),
             _ => {}
         }
         Worked::Done
@@ -91,6 +92,7 @@ impl Group {
                 value: 0,
                 kept: Vec::new(),
                 is_disk_full: false,
+                has_lost_write: false,
             }
         });
         nodes[0].value = 1;
@@ -227,6 +229,20 @@ fn a_damaged_founder_gives_up_its_vote_although_its_log_begins_with_it_alone() {
     replica.poll(group.now);
     replica.handle_worked(group.now, Worked::Damaged("damaged".into()));
     assert_eq!(replica.status().unwrap().state, ReplicaState::Detached);
+}
+
+#[test]
+fn a_replica_whose_disk_has_lost_a_write_is_copied_again_once_its_log_is_too_long() {
+    for (limit, is_copied) in [(1 << 20, false), (1, true)] {
+        let mut group = Group::new();
+        group.nodes[2].has_lost_write = true;
+        group.nodes[2].replica.limit_log(limit);
+        group.write();
+        group.run_for_a_minute();
+
+        group.assert_whole(0, 2);
+        assert_eq!(group.nodes[2].has_lost_write, !is_copied);
+    }
 }
 
 #[test]

@@ -114,7 +114,7 @@ impl Rm {
         );
         ensure!(
             ends_store || !rows.is_empty(),
-            "no node that can be reached has data of `{}` to delete; for a copy on a node that has left its site, add --on NODE",
+            "no node that can be reached has data of `{}` to delete; see: wattle store ls",
             self.store
         );
         let names = nodes.names();

@@ -9,14 +9,15 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_mesh_core::consensus::FULL_LINE_SILENCE;
 use wattle_mesh_core::stores::{LISTEN_TIME, StoreHold, declaration};
 use wattle_node_api::{ContinueWith, NODE_IS_REVOKED, ReplicaSet};
 
 use super::StoreAdmin;
 use super::replica_sets::POLL_INTERVAL;
 
-/// Time for replicas to notice that their leader has lost its majority, or is gone.
-const STEP_DOWN_TIME: Duration = Duration::from_secs(10);
+/// Time for replicas to notice that their leader has lost its majority, or is gone. A leader waits longest for its tiebreaker.
+const STEP_DOWN_TIME: Duration = FULL_LINE_SILENCE.saturating_add(Duration::from_secs(5));
 
 impl StoreAdmin {
     /// Continues `instance` on this node, `with` other data or else with its replica. Returns the new epoch of a group.

@@ -136,12 +136,18 @@ fn the_tiebreaker_steps_in_for_a_replica_that_stops_and_rests_again_when_that_is
 
 #[test]
 fn a_leader_waits_longer_for_a_needed_tiebreaker_whose_node_is_alive() {
-    for (is_alive, is_leader_after) in [(true, 15), (false, 1)] {
+    for (is_alive, is_leader_after, has_request) in
+        [(true, 15, true), (true, 15, false), (false, 1, true)]
+    {
         let mut group = Group::shop(true);
         let ids = group.nodes.each_ref().map(|node| node.id);
         let leader = &mut group.nodes[0].replica;
         leader.set_placement(group.now, Some(shop_with(&ids, true, [true, false, is_alive])));
-        leader.propose(group.now, 1, Bytes::from_static(&[1, 1]));
+        if has_request {
+            leader.propose(group.now, 1, Bytes::from_static(&[1, 1]));
+        } else {
+            leader.wake(group.now);
+        }
 
         // Nothing that it sends arrives.
         let mut leads_after = |seconds: u64| {
