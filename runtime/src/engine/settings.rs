@@ -130,7 +130,7 @@ pub(super) fn for_tier(config: &EngineConfig, abi: Abi, tier: Tier) -> Config {
         return common(config, abi);
     }
     let mut baseline = common(&EngineConfig { incremental: false, ..config.clone() }, abi);
-    // Winch traps only through signals, and has no tail calls. A component that it refuses waits for Cranelift.
+    // Winch traps only through signals, and its tail calls are experimental. A component that it refuses waits for Cranelift.
     baseline
         .strategy(Strategy::Winch)
         .signals_based_traps(true)

@@ -4,9 +4,8 @@
 
 mod module;
 
-use std::ops::Range;
-
 use std::convert::Infallible;
+use std::ops::Range;
 
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
 use wasm_encoder::{

@@ -261,6 +261,12 @@ impl Replica {
             && self.membership.voters().count() > 1
     }
 
+    /// Whether the log, which is in memory too, has grown too long to stand in for writes that the disk has lost.
+    pub fn is_log_too_long(&self) -> bool {
+        self.meta.standing == Standing::Member
+            && self.log().bytes() > self.data.max_log_bytes * LOG_FACTOR_FOR_COPY
+    }
+
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
     pub fn limit_log(&mut self, bytes: usize) {
         self.data.max_log_bytes = bytes.min(MAX_LOG_BYTES);
@@ -274,15 +280,6 @@ impl Replica {
         if matches!(job, Job::Open) {
             self.data.is_missing = matches!(result, Worked::Missing(_));
         }
-        let result = match result {
-            // The log is in memory too, so it can't stand in for the data without limit.
-            Worked::Flushed(Some(0))
-                if self.log().bytes() > self.data.max_log_bytes * LOG_FACTOR_FOR_COPY =>
-            {
-                Worked::Damaged("its disk has lost a write: restart the node".into())
-            }
-            result => result,
-        };
         match (job, result) {
             (Job::Obsolete, _) => {}
             (Job::Restore, Worked::Damaged(why) | Worked::Mismatch(why) | Worked::Failed(why)) => {
@@ -341,7 +338,8 @@ impl Replica {
             Job::Flush => {
                 self.data.flush_at = Some(now);
                 // Nothing is applied until it succeeds, so the leader's memory would grow with each commit.
-                if self.may_defer_writes() && self.data.applied < self.committed {
+                let is_growing = self.may_defer_writes() && self.data.applied < self.committed;
+                if is_growing || self.is_log_too_long() {
                     self.depose();
                 }
             }

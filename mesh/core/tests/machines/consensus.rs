@@ -28,7 +28,6 @@ struct Node {
     value: u8,
     kept: Vec<(Aside, u8)>,
     is_disk_full: bool,
-    has_lost_write: bool,
 }
 
 impl Node {
@@ -43,11 +42,11 @@ impl Node {
                 }
             }
             Work::Flush if self.is_disk_full => return Worked::Failed("the disk is full".into()),
-            Work::Flush => return Worked::Flushed(self.has_lost_write.then_some(0)),
+            Work::Flush => return Worked::Flushed(None),
             Work::Read(..) => return Worked::Piece(vec![0, self.value].into(), None),
             Work::Checksum(..) => return Worked::Checksum(self.value.into(), None),
             Work::SetAside(aside) if self.value != 0 => self.kept.push((*aside, self.value)),
-            Work::Clear => (self.value, self.has_lost_write) = (0, false),
+            Work::Clear => self.value = 0,
             _ => {}
         }
         Worked::Done
@@ -92,7 +91,6 @@ impl Group {
                 value: 0,
                 kept: Vec::new(),
                 is_disk_full: false,
-                has_lost_write: false,
             }
         });
         nodes[0].value = 1;
@@ -232,16 +230,18 @@ fn a_damaged_founder_gives_up_its_vote_although_its_log_begins_with_it_alone() {
 }
 
 #[test]
-fn a_replica_whose_disk_has_lost_a_write_is_copied_again_once_its_log_is_too_long() {
-    for (limit, is_copied) in [(1 << 20, false), (1, true)] {
-        let mut group = Group::new();
-        group.nodes[2].has_lost_write = true;
-        group.nodes[2].replica.limit_log(limit);
-        group.write();
+fn an_only_voter_that_cannot_flush_takes_no_write_once_its_log_is_too_long() {
+    for (limit, done) in [(1 << 20, [1, 2].as_slice()), (1, &[1])] {
+        let mut group = Group::founded_with(|nodes| placement(&nodes[..1]));
         group.run_for_a_minute();
+        group.nodes[0].is_disk_full = true;
+        group.nodes[0].replica.limit_log(limit);
+        group.write();
 
-        group.assert_whole(0, 2);
-        assert_eq!(group.nodes[2].has_lost_write, !is_copied);
+        group.nodes[0].replica.propose(group.now, 2, Bytes::from_static(&[2, 3]));
+        group.run_for_a_minute();
+        assert_eq!(group.done, done);
+        assert_eq!(group.nodes[0].replica.meta().standing, Standing::Member);
     }
 }
 

@@ -16,7 +16,7 @@ pub(super) const NPM: Tool =
     Tool { name: "npm", install: "get Node.js 26 from https://nodejs.org" };
 
 /// The oldest Node.js that the tools run on. New projects require a later one, but those of earlier releases must still build.
-const OLDEST: (u32, u32) = (20, 11);
+const OLDEST: u32 = 20;
 
 pub(super) fn javascript(
     part: &Part,
@@ -57,7 +57,7 @@ fn install(
     let Some(node) = process::output_of(&part.folder, "node", &["--version"]) else {
         return Err(NPM.lacks("Node.js is missing"));
     };
-    if version(&node).is_some_and(|found| found < OLDEST) {
+    if version(&node).is_some_and(|(major, _)| major < OLDEST) {
         return Err(NPM.lacks(format!("Node.js {node} is too old")));
     }
     if process::is_installed(&part.folder, program) {

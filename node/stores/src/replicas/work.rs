@@ -66,6 +66,16 @@ pub(super) async fn run(
     done
 }
 
+/// Flushes the data. A lost write counts as damage once the log that is kept for it is too long.
+async fn flush(group: &Group, machine: &dyn Machine) -> Result<Option<u64>, BackendError> {
+    let first_left = machine.flush().await?;
+    if first_left == Some(0) && group.with(|shared| shared.is_log_too_long) {
+        let why = "its disk has lost a write, which only its log has: restart the node";
+        return Err(BackendError::Damaged(why.into()));
+    }
+    Ok(first_left)
+}
+
 impl ReplicaHost {
     /// The data under the name `storage`, of a store of `contract`.
     pub(super) fn machine(
@@ -114,7 +124,7 @@ impl ReplicaHost {
             }
             Work::CaughtUp => machine.caught_up().await?,
             Work::Flush => {
-                let flushed = self.with_mending(group, || machine.flush()).await;
+                let flushed = self.with_mending(group, || Box::pin(flush(group, &*machine))).await;
                 let first_left = self.unless_needed(group, flushed).await?;
                 done.lost_files = self.stamp_mismatch(group).await?;
                 if done.lost_files.is_none() {

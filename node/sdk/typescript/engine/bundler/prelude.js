@@ -3,7 +3,7 @@
 import { realpathSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
-import { pathToFileURL } from "node:url";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import { collation } from "./collation.js";
 import { intl } from "./intl.js";
 import { locate } from "./packages.js";
@@ -15,7 +15,7 @@ import { cases, casing, normalization, properties } from "./unicode.js";
 /** The interface through which the node derives keys with PBKDF2. */
 export const HASHING = "wattle:passwords/hashing@0.1.0";
 
-const ENTRY = join(import.meta.dirname, "../runtime/prelude.js");
+const ENTRY = fileURLToPath(new URL("../runtime/prelude.js", import.meta.url));
 const MATCHER = join(ENTRY, "../matcher.js");
 
 /** The globals of the engine that Node.js lacks. */

@@ -112,6 +112,8 @@ pub(super) fn write_batches(
             Ok(Err(error)) => tracing::error!(%error, "can't write to the database"),
             Err(error) => recover(file, &writing, &error),
         }
+        // A busy writer would take the lock again before a waiting thread has woken.
+        MutexGuard::unlock_fair(writing);
     }
 }
 
