@@ -102,7 +102,7 @@ pub(crate) const GUESTS: &[Guest] = &[
         file: "command.wasm",
         source: Source::Rust("command"),
         may_import: &["wasi:"],
-        exports: &["wasi:cli/run@0.2.0"],
+        exports: &["wasi:cli/run@0.2.12"],
     },
     Guest {
         file: "counter.wasm",
@@ -235,7 +235,7 @@ pub(crate) const GUESTS: &[Guest] = &[
         file: "poller.wasm",
         source: Source::Rust("poller"),
         may_import: &["wasi:", "wattle:sql/"],
-        exports: &["wasi:cli/run@0.2.0", "example:stores/script@0.1.0"],
+        exports: &["wasi:cli/run@0.2.12", "example:stores/script@0.1.0"],
     },
     Guest {
         file: "pricing.wasm",
