@@ -360,12 +360,10 @@ fn text<'a>(node: &'a Value, key: &str) -> &'a str {
     node.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The node's binary, in target/PROFILE. This benchmark is in target/PROFILE/deps.
+/// The node's binary, built with the same profile as this.
 fn wattle() -> Result<PathBuf> {
-    let own = env::current_exe().context("can't tell where this program is")?;
-    let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("wattle"));
-    let found = found.into_iter().find(|path| path.is_file());
-    found.context("the node's binary is not there: run `cargo build --release` first")
+    wattle_tests::paths::built_wattle()
+        .context("the node's binary is not there: run `cargo build --release` first")
 }
 
 /// Runs a command, and returns its output.

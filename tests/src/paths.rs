@@ -3,21 +3,21 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// The `wattle` that was built with the tests: it lies beside the folder of their executables.
+/// The `wattle` that was built with the tests.
 /// `WATTLE_TEST_PROGRAM` names another one, such as the optimised one of `cargo xtask combine`.
 pub fn wattle() -> PathBuf {
     if let Some(program) = env::var_os("WATTLE_TEST_PROGRAM") {
         return program.into();
     }
-    let test = env::current_exe().expect("a test knows its own executable");
-    let profile = test.parent().and_then(Path::parent).expect("a test lies in target/PROFILE/deps");
-    let wattle = profile.join("wattle");
-    assert!(
-        wattle.is_file(),
-        "there is no {}; this builds it: cargo xtask test -- --test nodes",
-        wattle.display()
-    );
-    wattle
+    built_wattle().expect("there is no `wattle`; this builds it: cargo xtask test -- --test nodes")
+}
+
+/// The `wattle` of the profile with which this test or benchmark was built, if it exists.
+pub fn built_wattle() -> Option<PathBuf> {
+    // Cargo puts this program below target/PROFILE/build, and binaries into target/PROFILE.
+    let own = env::current_exe().ok()?;
+    let build = own.ancestors().find(|folder| folder.ends_with("build"))?;
+    Some(build.with_file_name("wattle")).filter(|wattle| wattle.is_file())
 }
 
 /// A component made from `tests/guests`, not signed.

@@ -4,7 +4,7 @@ use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use tempfile::TempDir;
 
 /// The root of the repository.
@@ -27,13 +27,8 @@ pub(crate) fn wattle() -> Result<PathBuf> {
     if let Some(program) = env::var_os("WATTLE_BENCH_PROGRAM") {
         return Ok(program.into());
     }
-    let own = env::current_exe().context("can't tell where this program is")?;
-    // target/dist/deps/mesh-0123, and target/dist/wattle.
-    let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("wattle"));
-    match found.into_iter().find(|path| path.is_file()) {
-        Some(path) => Ok(path),
-        None => bail!("the node's binary is not there: run `cargo xtask bench`, which builds it"),
-    }
+    wattle_tests::paths::built_wattle()
+        .context("the node's binary is not there: run `cargo xtask bench`, which builds it")
 }
 
 /// The cargo profile of the node's binary, which is the name of its folder.

@@ -71,7 +71,11 @@ impl TextTokenizer {
             if all.len() > self.most {
                 return Err("the tokenizer's template exceeds the model's length".into());
             }
-            all.get_ids().iter().map(|id| Ok(i32::try_from(*id)?)).collect()
+            let out_of_range = |id| format!("the tokenizer's id {id} is out of range").into();
+            all.get_ids()
+                .iter()
+                .map(|id| i32::try_from(*id).map_err(|_| out_of_range(id)))
+                .collect()
         });
         all.map_err(failed)
     }
