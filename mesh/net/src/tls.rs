@@ -13,7 +13,7 @@ use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, cipher_suite};
+use rustls::crypto::ring::{self, cipher_suite, kx_group};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -64,7 +64,9 @@ impl Cipher {
 /// The cryptography of `ring` alone, for connections to other programs.
 #[expect(deprecated, reason = "its replacement is a second cryptography library: see decision 66")]
 pub fn ring_provider() -> CryptoProvider {
-    ring::default_provider()
+    // A client sends a share of the first group. That of P-384 is larger and slower, and fewer servers accept it.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 /// The cryptography of connections between nodes: that of `ring`, with a post-quantum key exchange as the first choice.
@@ -286,7 +288,10 @@ mod tests {
         let (certificate, key) = generate(&Keypair::generate_ed25519()).unwrap();
         let key = ring_provider().key_provider.load_private_key(key).unwrap();
         let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key));
-        let server = ServerConfig::builder_with_provider(Arc::new(ring_provider()))
+        // With P-384, rustls would insist on that, whatever the client has sent.
+        let kx_groups = vec![kx_group::SECP256R1, kx_group::X25519];
+        let provider = CryptoProvider { kx_groups, ..ring_provider() };
+        let server = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_no_client_auth()

@@ -19,7 +19,8 @@ struct Example {
 impl Example {
     fn start() -> Self {
         let test = std::env::current_exe().unwrap();
-        let program = test.parent().and_then(|deps| deps.parent()).unwrap().join("examples/memory");
+        let build = test.ancestors().find(|folder| folder.ends_with("build")).unwrap();
+        let program = build.with_file_name("examples/memory");
         let (socket, theirs) = UnixStream::pair().unwrap();
         let mut command = Command::new(&program);
         command.stdin(Stdio::from(OwnedFd::from(theirs)));

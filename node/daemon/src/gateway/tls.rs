@@ -45,8 +45,9 @@ pub(super) struct Served(RwLock<Option<Arc<CertifiedKey>>>);
 impl Tls {
     /// Shows clients whichever certificate `served` has. Without one, their handshakes fail.
     pub(super) fn new(served: Arc<Served>) -> Result<Self, rustls::Error> {
+        // Browsers begin with the post-quantum key exchange. Without it, rustls would ask them to start over with P-384.
         let mut config =
-            ServerConfig::builder_with_provider(Arc::new(wattle_mesh_net::ring_provider()))
+            ServerConfig::builder_with_provider(Arc::new(wattle_mesh_net::crypto_provider()))
                 .with_safe_default_protocol_versions()?
                 .with_no_client_auth()
                 .with_cert_resolver(served);

@@ -26,13 +26,15 @@ pub(super) fn stage(source: &Path, staged: &Path) -> io::Result<Vec<PathBuf>> {
         fs::remove_dir_all(staged)?;
     }
     fs::create_dir_all(staged)?;
-    let is_wanted = |entry: &DirEntry| !is_of_another_component(entry) && !is_of_a_tool(entry);
+    let is_wanted = |entry: &DirEntry| {
+        !is_of_another_component(entry) && !is_of_a_tool(entry) && !is_loop(entry)
+    };
     let walk = WalkDir::new(source).follow_links(true).min_depth(1);
     let mut entries = walk.into_iter().filter_entry(is_wanted);
     let mut links = Vec::new();
     while let Some(entry) = entries.next() {
         let entry = match entry {
-            // A link that dangles, or leads to a folder that contains it.
+            // A link that dangles.
             Err(error) if error.path().is_some_and(Path::is_symlink) => continue,
             other => other?,
         };
@@ -66,6 +68,13 @@ fn links_to_code(entry: &DirEntry) -> bool {
         && (is_module(path)
             || parents.any(|parent| parent.join("__init__.py").exists())
             || path.read_dir().into_iter().flatten().flatten().any(|one| is_module(&one.path())))
+}
+
+/// Whether it is a link to a folder that contains it.
+fn is_loop(entry: &DirEntry) -> bool {
+    let mut parents = entry.path().ancestors().skip(1).take(entry.depth());
+    let target = entry.path_is_symlink().then(|| entry.path().canonicalize().ok()).flatten();
+    target.is_some() && parents.any(|parent| parent.canonicalize().ok() == target)
 }
 
 fn is_of_another_component(entry: &DirEntry) -> bool {

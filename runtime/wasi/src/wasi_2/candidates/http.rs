@@ -99,9 +99,7 @@ pub(super) fn add_october_handler(functions: &mut Functions<'_>) -> Result<()> {
             first_byte_timeout: first_byte.map(duration),
             between_bytes_timeout: between_bytes.map(duration),
         })?;
-        let sent = send(http, request, Some(Resource::new_borrow(options.rep())))?;
-        http.table.delete(options)?;
-        Ok((sent.map_err(Failure::from),))
+        Ok((send(http, request, Some(options))?.map_err(Failure::from),))
     })
 }
 
