@@ -4,15 +4,14 @@
 pub mod service;
 
 use http::Response;
-use wasmtime::StoreContextMut;
 use wasmtime::component::Resource;
 use wasmtime_wasi_http::p2::bindings::LinkOptions;
 use wasmtime_wasi_http::p2::bindings::http::outgoing_handler;
 use wasmtime_wasi_http::p2::bindings::http::types::{
-    self, ErrorCode, HostOutgoingRequest as _, IoError, Method, OutgoingRequest,
+    self, ErrorCode, HostOutgoingRequest as _, Method, OutgoingRequest,
 };
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
-use wasmtime_wasi_http::{Error, WasiHttp, WasiHttpCtxView, WasiHttpView as _};
+use wasmtime_wasi_http::{WasiHttp, WasiHttpCtxView, WasiHttpView as _};
 
 use crate::StoreData;
 use crate::wasi_2::Functions;
@@ -58,37 +57,11 @@ pub(super) fn set_method(
     }
 }
 
-/// Adds `wasi:http/types`, with a length limit on methods and with error codes for failed bodies.
+/// Adds `wasi:http/types`, with a length limit on methods.
 pub(super) fn add_types(functions: &mut Functions<'_>) -> wasmtime::Result<()> {
     let options = &(&LinkOptions::default()).into();
     types::add_to_linker_instance::<_, WasiHttp>(functions, options, StoreData::http)?;
-    functions.func_wrap(
-        "[method]outgoing-request.set-method",
-        |mut store, (request, method)| {
-            Ok((set_method(&mut store.data_mut().http(), request, method)?,))
-        },
-    )?;
-    // The library's implementation only recognizes errors of outgoing bodies.
-    functions.func_wrap(
-        "http-error-code",
-        |mut store: StoreContextMut<'_, StoreData>, (error,): (Resource<IoError>,)| {
-            Ok((error_code(store.data_mut().table().get(&error)?),))
-        },
-    )
-}
-
-/// The HTTP error code of a stream error, if it has one.
-pub fn error_code(error: &IoError) -> Option<ErrorCode> {
-    let Some(error) = error.downcast_ref::<Error>() else {
-        return error.downcast_ref::<ErrorCode>().cloned();
-    };
-    Some(match error {
-        Error::ConnectionReadTimeout => ErrorCode::ConnectionReadTimeout,
-        Error::ConnectionTerminated => ErrorCode::ConnectionTerminated,
-        Error::HttpProtocolError => ErrorCode::HttpProtocolError,
-        Error::HttpResponseIncomplete => ErrorCode::HttpResponseIncomplete,
-        Error::HttpResponseTimeout => ErrorCode::HttpResponseTimeout,
-        Error::InternalError(why) => ErrorCode::InternalError(why.clone()),
-        error => ErrorCode::InternalError(Some(error.to_string())),
+    functions.func_wrap("[method]outgoing-request.set-method", |mut store, (request, method)| {
+        Ok((set_method(&mut store.data_mut().http(), request, method)?,))
     })
 }

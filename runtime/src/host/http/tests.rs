@@ -7,11 +7,10 @@ use tokio::time::Instant;
 use wasmtime::component::Resource;
 use wasmtime_wasi_http::WasiHttpView as _;
 use wasmtime_wasi_http::p2::bindings::http::types::{
-    ErrorCode, HostFields, HostOutgoingRequest, IoError,
+    ErrorCode, Host as _, HostFields, HostOutgoingRequest, IoError,
 };
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId};
-use wattle_runtime_wasi::http::error_code;
 
 use super::*;
 use crate::actor::Shared;
@@ -97,16 +96,22 @@ async fn failures_get_their_wasi_names() {
     assert!(matches!(limited, Error::InternalError(Some(_))), "{limited}");
 }
 
-#[test]
-fn the_error_of_a_body_has_its_code() {
+#[tokio::test]
+async fn the_error_of_a_body_has_its_code() {
+    let error_code = |error: IoError| {
+        let mut state = State::new(call(Limits::default()));
+        let mut http = state.http();
+        let error = http.table.push(error).unwrap();
+        http.http_error_code(error).unwrap()
+    };
     let code = |error: HttpOutError| {
-        error_code(&IoError::from(Error::from(crate::http_body::BodyError(error))))
+        error_code(IoError::from(Error::from(crate::http_body::BodyError(error))))
     };
     assert!(matches!(code(HttpOutError::ReadTimeout), Some(ErrorCode::ConnectionReadTimeout)));
     assert!(matches!(code(HttpOutError::Incomplete), Some(ErrorCode::HttpResponseIncomplete)));
     let odd = code(HttpOutError::Internal("odd".into()));
     assert!(matches!(odd, Some(ErrorCode::InternalError(Some(why))) if why.contains("odd")));
-    assert!(error_code(&IoError::msg("of a file")).is_none());
+    assert!(error_code(IoError::msg("of a file")).is_none());
 }
 
 /// A component need not await its requests, so it could start any number of them.
