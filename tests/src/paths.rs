@@ -1,7 +1,7 @@
 //! Paths of the binaries and files under test.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The `wattle` that was built with the tests.
 /// `WATTLE_TEST_PROGRAM` names another one, such as the optimised one of `cargo xtask combine`.

@@ -48,6 +48,15 @@ async fn sell(node: &TestNode, app: &str, sale: u32) {
 }
 
 async fn sell_in_all_stores(node: &TestNode, sale: u32) {
+    // While it compiles them, another node would take the calls, and write to its own replica.
+    eventually("the node runs the components itself", PATIENCE, async || {
+        let apps = node.apps().await;
+        let runs = |name| {
+            apps.component(name).is_some_and(|it| it.running.iter().any(|id| id == node.id()))
+        };
+        holds(["shop/teller", "plain/teller", "sides/teller"].into_iter().all(runs), &apps)
+    })
+    .await;
     sell(node, "shop", sale).await;
     sell(node, "plain", sale).await;
     for app in ["plain", "sides"] {
