@@ -40,8 +40,10 @@ async fn a_process_passes_the_conformance_suite() {
 async fn odd_messages_end_no_session(server: &Server, ours: &Arc<dyn Broker>) {
     let mut connected = Connected::new(ours, "wattle_odd", &["odd.>"]).await;
     let url = format!("redis://:secret@127.0.0.1:{}", server.port());
-    let mut redis =
-        redis::Client::open(url).unwrap().get_multiplexed_async_connection().await.unwrap();
+    // The default is too short for the largest message on a busy machine.
+    let patient = redis::AsyncConnectionConfig::new().set_response_timeout(Some(PATIENCE));
+    let client = redis::Client::open(url).unwrap();
+    let mut redis = client.get_multiplexed_async_connection_with_config(&patient).await.unwrap();
     for (subject, size) in [("odd.sku/12", 2 << 20), ("odd.huge", 17 << 20), ("odd.last", 1)] {
         let mut add = redis::cmd("XADD");
         add.arg(&["wattle", "*", "subject", subject, "body"]).arg(vec![0_u8; size]);
