@@ -61,7 +61,7 @@ impl Cipher {
     }
 }
 
-/// The cryptography of `ring` alone, for connections to other programs.
+/// The cryptography of `ring` alone, for connections to other servers and for checking certificates.
 #[expect(deprecated, reason = "its replacement is a second cryptography library: see decision 66")]
 pub fn ring_provider() -> CryptoProvider {
     // A client sends a share of the first group. That of P-384 is larger and slower, and fewer servers accept it.
@@ -69,7 +69,7 @@ pub fn ring_provider() -> CryptoProvider {
     CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
-/// The cryptography of connections between nodes: that of `ring`, with a post-quantum key exchange as the first choice.
+/// The cryptography between nodes and at gateways: that of `ring`, with a post-quantum key exchange as the first choice.
 pub fn crypto_provider() -> CryptoProvider {
     let mut provider = ring_provider();
     provider.kx_groups.insert(0, &X25519MlKem768);
