@@ -286,7 +286,8 @@ pub(super) fn first_few(mut names: Vec<String>) -> String {
 }
 
 fn sign(key: &SigningKey, asks: &OperatorCall<'_>) -> Result<Base64Wire, String> {
-    let (nonce, now) = (rand::make_rng::<SmallRng>().random(), timestamp::now());
+    let nonce = rand::make_rng::<SmallRng>().random();
+    let now = timestamp::now();
     OperatorCallProof::sign(key, nonce, now, asks)
         .and_then(|proof| Base64Wire::of(&proof))
         .map_err(|error| error.to_string())

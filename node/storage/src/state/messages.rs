@@ -181,7 +181,8 @@ fn begin_epoch(
     let mut table = transaction.open_table(NEXT)?;
     let next = table.get(())?.map_or(0, |next| next.value());
     let newest = transaction.open_table(HEADS)?.last()?.map(|(key, _)| key.value());
-    let (next, random) = (next.max(newest.unwrap_or(0)), &mut rand::make_rng::<SmallRng>());
+    let next = next.max(newest.unwrap_or(0));
+    let random = &mut rand::make_rng::<SmallRng>();
     let epoch = Epoch::after_restore(next, wall, has_older_peers, random);
     table.insert((), *epoch.sequences().start())?;
     Ok(())

@@ -92,7 +92,8 @@ impl Uploads {
         let hasher = Mutex::new(Hasher::new(&SHA256));
         let file = Arc::new(UploadedFile { folder: self.scratch()?.into(), hasher, replace });
         File::create(file.path())?;
-        let (id, expires) = (rand::make_rng::<SmallRng>().random(), Instant::now() + IDLE_TIMEOUT);
+        let id = rand::make_rng::<SmallRng>().random();
+        let expires = Instant::now() + IDLE_TIMEOUT;
         let mut all = self.lock();
         // This one takes the place of an interrupted attempt.
         all.retain(|_, other| other.store != *store);
