@@ -184,8 +184,9 @@ impl Machine {
     }
 
     pub(super) fn begin_turn(&mut self, id: u64, cx: &mut Cx<'_>) {
-        let Some(one) = self.receiving.deliveries.get_mut(&id) else { return };
-        one.handling.turn_begun(cx.now);
+        let Some(mut one) = self.receiving.deliveries.remove(&id) else { return };
+        one.handling.turn_begun(cx.now, &one.component, self.message_router());
+        self.receiving.deliveries.insert(id, one);
         self.begin_next(id, cx);
     }
 

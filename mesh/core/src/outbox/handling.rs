@@ -5,14 +5,15 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{NodeId, Subject};
+use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{
     BatchOutcome, Delivery, DeliveryReply, DeliveryStop, Envelope, Formers, FromLog, Group,
     IdOwner, MessageId, Stamp,
 };
 use wattle_contracts::wire::reasons::Reason;
 
-use super::{Inbox, Refused, Remembered};
+use super::refused::check_subscription;
+use super::{Inbox, MessageRouter, Refused, Remembered};
 use crate::time::Time;
 
 /// Time after which a delivery begins no further message, so that the publisher learns of its
@@ -33,6 +34,8 @@ pub struct Handling {
     group: Group,
     /// The original id of the publisher's node.
     publisher: NodeId,
+    /// Its present id.
+    sender: NodeId,
     subject: Subject,
     floor: u64,
     messages: VecDeque<(u64, Vec<u8>)>,
@@ -112,11 +115,12 @@ impl Handling {
     /// Begins a delivery, unless another one blocks it.
     pub fn begin(now: Time, delivery: Delivery, inbox: &mut Inbox) -> Result<Self, Refused> {
         let publisher = delivery.remembered_as();
-        let Delivery { group, floor, subject, messages, .. } = delivery;
+        let Delivery { publisher: sender, group, floor, subject, messages, .. } = delivery;
         inbox.begin(&group, publisher, &subject, floor)?;
         Ok(Self {
             group,
             publisher,
+            sender,
             subject,
             floor,
             messages: messages.into(),
@@ -133,9 +137,14 @@ impl Handling {
         })
     }
 
-    /// Records that the delivery has got its turn after a wait, which does not count against its time slice.
-    pub fn turn_begun(&mut self, now: Time) {
+    /// Records that the delivery has got its turn after a wait, which does not count against its time slice. It handles nothing
+    /// if `target` has lost its subscription meanwhile.
+    pub fn turn_begun(&mut self, now: Time, target: &ComponentId, router: MessageRouter<'_>) {
         self.begun = now;
+        let messages = (&self.group, &self.subject);
+        if let Err(refused) = check_subscription(messages, self.sender, target, router) {
+            self.stop(DeliveryReply::from(refused).stopped);
+        }
     }
 
     /// The receiving group.

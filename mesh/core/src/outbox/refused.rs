@@ -97,20 +97,39 @@ pub fn check_delivery(
     if claimed != first {
         return Err(Refused::UnknownKeyRotation { publisher: *publisher, first: claimed });
     }
-    // The publisher may know of a declaration that is still on its way here.
-    if router.handler(group, router.me) != Some(target) {
-        let (component, group) = (target.clone(), group.clone());
-        return Err(Refused::UnknownHandler { component, group });
-    }
     if delivery.is_question() {
+        check_handler(group, target, router)?;
         return router.check_instance(group.site.as_ref(), target, *publisher);
     }
-    router.check_site(group.site.as_ref(), target, subject, *publisher)?;
+    check_subscription((group, subject), *publisher, target, router)
+}
+
+/// Checks that `target` takes the messages of `publisher` about `subject` for `group`.
+pub(super) fn check_subscription(
+    (group, subject): (&Group, &Subject),
+    publisher: NodeId,
+    target: &ComponentId,
+    router: MessageRouter<'_>,
+) -> Result<(), Refused> {
+    check_handler(group, target, router)?;
+    router.check_site(group.site.as_ref(), target, subject, publisher)?;
     if router.is_uniform(&group.app) && !router.subscriptions.takes(group, subject) {
         let (group, subject) = (group.clone(), subject.clone());
         return Err(Refused::UnknownSubscription { group, subject });
     }
     Ok(())
+}
+
+/// The publisher may know of a declaration that is still on its way here.
+fn check_handler(
+    group: &Group,
+    target: &ComponentId,
+    router: MessageRouter<'_>,
+) -> Result<(), Refused> {
+    if router.handler(group, router.me) == Some(target) {
+        return Ok(());
+    }
+    Err(Refused::UnknownHandler { component: target.clone(), group: group.clone() })
 }
 
 /// Whether `delivery` is from the publisher that it names. For a direct delivery, the connection

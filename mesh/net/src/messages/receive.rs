@@ -180,11 +180,10 @@ impl Messenger {
         let handling = &mut active.handling;
 
         // Only now, so that a repeated delivery is refused instead of waiting beside the first.
-        let turn = match self.wait_for_turn(request).await {
+        let turn = match self.wait_for_turn(request, component, handling).await {
             Ok(turn) => turn,
             Err(refused) => return refused.into(),
         };
-        handling.turn_begun(self.now());
 
         let mut writes: JoinSet<Result<(), StoreError>> = JoinSet::new();
         loop {
@@ -242,12 +241,15 @@ impl Messenger {
     async fn wait_for_turn(
         &self,
         request: Option<TurnRequest>,
+        component: &ComponentId,
+        handling: &mut Handling,
     ) -> Result<Option<ActiveTurn<'_>>, Refused> {
         let Some(request) = request else { return Ok(None) };
         let (waiter, begun) = oneshot::channel();
         let turn = self.turns().enter(&request, waiter)?;
         if turn == Turn::Later {
             _ = begun.await;
+            handling.turn_begun(self.now(), component, self.reach().router());
         }
         Ok(Some(ActiveTurn { messenger: self, request }))
     }

@@ -143,13 +143,9 @@ fn when_shops_return_together_the_work_of_the_office_grows_linearly_and_that_of_
     }
 }
 
-#[test]
-fn a_new_sale_is_booked_before_the_backlogs_of_other_shops_and_those_advance_together() {
-    const SHOPS: usize = 4;
-    const DELIVERY: usize = 64;
-    const SALES: usize = 16 * DELIVERY;
-
-    let mut chain = RetailChain::new(1, SHOPS, |_| 0).unwrap();
+/// A chain whose office handles one delivery at a time.
+fn with_one_turn(shops: usize) -> RetailChain {
+    let mut chain = RetailChain::new(1, shops, |_| 0).unwrap();
     let office = chain.app.components.values_mut().find(|spec| spec.per.is_none()).unwrap();
     office.replicas = 1;
     office.limits.concurrency = Some(1);
@@ -157,6 +153,16 @@ fn a_new_sale_is_booked_before_the_backlogs_of_other_shops_and_those_advance_tog
     assert!(chain.mesh.edit(0, key, RecordBody::of_app(chain.app.clone())));
     chain.open_shops();
     chain.run_for(30 * SECOND);
+    chain
+}
+
+#[test]
+fn a_new_sale_is_booked_before_the_backlogs_of_other_shops_and_those_advance_together() {
+    const SHOPS: usize = 4;
+    const DELIVERY: usize = 64;
+    const SALES: usize = 16 * DELIVERY;
+
+    let mut chain = with_one_turn(SHOPS);
 
     // The first till of the last shop has no backlog, and is connected to the subscriber.
     let tills: Vec<usize> = chain.tills().step_by(TILLS).collect();
@@ -186,4 +192,30 @@ fn a_new_sale_is_booked_before_the_backlogs_of_other_shops_and_those_advance_tog
     println!("shares {shares:?}; the sale follows {ahead} of {} messages", rest.len() - 1);
     assert!(ahead < 2 * DELIVERY && rest.len() > SALES, "{ahead} of {}", rest.len());
     assert_eq!(books.len() + rest.len(), busy.len() * SALES + 1);
+}
+
+#[test]
+fn a_delivery_whose_subscription_ends_while_it_waits_for_its_turn_is_not_handled() {
+    const SHOPS: usize = 16;
+    const DELIVERY: usize = 64;
+
+    let mut chain = with_one_turn(SHOPS);
+    for till in chain.tills().step_by(TILLS) {
+        (0..DELIVERY).for_each(|_| _ = sell(&mut chain, till, "sales.made"));
+    }
+    chain.mesh.run_for(SECOND);
+
+    let mut app = chain.app.clone();
+    app.subscriptions.iter_mut().for_each(|it| it.subjects = vec!["sales.other".parse().unwrap()]);
+    let key = RecordKey::App(app.name.clone());
+    (0..OFFICE_NODES).for_each(|node| {
+        assert!(chain.mesh.edit(node, key.clone(), RecordBody::of_app(app.clone())));
+    });
+    let before = booked(&mut chain).len();
+    assert!((1..SHOPS * DELIVERY / 2).contains(&before), "{before}");
+
+    // Only the delivery in progress goes on, and perhaps one that begins while the record is saved.
+    chain.mesh.run_for(15 * SECOND);
+    let after = booked(&mut chain).len();
+    assert!(after <= 2 * DELIVERY, "{after} after {before}");
 }
