@@ -109,6 +109,8 @@ struct Lane {
     order: VecDeque<u64>,
     state: LaneState,
     failures: u32,
+    /// Whether the last response said that the component does not run on that node, as in an office that is starting.
+    was_turned_away: bool,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -205,6 +207,9 @@ impl Queue {
                 (self.lost, self.held_until) = (0, Time::ZERO);
                 let not_here = matches!(reply.stopped, Some(DeliveryStop::NotHere));
                 self.refused = not_here.then(|| self.refused.unwrap_or(now));
+                if let Some(lane) = self.lanes.get_mut(&sending.subject) {
+                    lane.was_turned_away = not_here;
+                }
                 let wait = self.answered(sending, reply, config, random, actions);
                 wait.map(|wait| now.plus(wait))
             }

@@ -119,9 +119,11 @@ impl Queue {
     ) -> Vec<u64> {
         let mut sequences = Vec::new();
         let mut bytes = 0usize;
-        let order = self.lanes.get(subject).into_iter().flat_map(|lane| &lane.order);
-        let most = if self.stalled.contains(subject) { 1 } else { config.batch };
-        for sequence in order.take(most) {
+        let Some(lane) = self.lanes.get(subject) else { return sequences };
+        // One message finds out as much as a whole batch, which would cross the line again with each attempt.
+        let is_probing = self.stalled.contains(subject) || lane.was_turned_away;
+        let most = if is_probing { 1 } else { config.batch };
+        for sequence in lane.order.iter().take(most) {
             let Some(entry) = self.entries.get(*sequence) else { break };
             bytes = bytes.saturating_add(entry.size as usize);
             let too_large = !sequences.is_empty() && bytes > config.batch_bytes;

@@ -65,6 +65,24 @@ fn an_outage_uses_up_no_try_and_delivery_resumes_within_seconds() {
 }
 
 #[test]
+fn a_backlog_is_not_sent_again_until_a_node_that_runs_its_subscriber_is_found() {
+    let mut outbox = Outbox::new(Config::default(), 1, [], []);
+    (0..100).for_each(|_| _ = published(&mut outbox, "sales"));
+    let roads = roads(&RECEIVERS[..1], &RECEIVERS[..1]);
+    let mut sizes = Vec::new();
+    for now in (0..20_000).step_by(5000) {
+        let sent = sending(&stepped(&mut outbox, now, &roads)).clone();
+        let reply = DeliveryReply { handled: 0, stopped: Some(DeliveryStop::NotHere) };
+        answered(&mut outbox, now, &sent, reply);
+        sizes.push(sent.sequences.len());
+    }
+
+    let sent = run(&mut outbox, 20..22, &roads, |_| false);
+    sizes.extend(sent.iter().map(|sent| sent.sequences.len()));
+    assert_eq!(sizes, [64, 1, 1, 1, 1, 64, 35]);
+}
+
+#[test]
 fn an_outage_is_not_probed_with_every_subject() {
     let mut outbox = Outbox::new(Config::default(), 1, [], []);
     (0..1000).for_each(|number| _ = published(&mut outbox, &format!("sales.{number}")));
