@@ -125,6 +125,7 @@ impl Replica {
             RaftKind::Append => {
                 position.index > 0
                     && !self.is_swamped_by(&message)
+                    && !self.is_overfilled_by(&message)
                     && (1..=term).contains(&position.term)
                     && convert::is_contiguous(position, &message.entries, term)
                     // The log of a replica without data stays as it is. Its refusal makes the leader offer a copy.

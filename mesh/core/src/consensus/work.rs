@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use wattle_contracts::consensus::{Body, EntryKind};
+use wattle_contracts::consensus::{Body, Entry, EntryKind, RaftMessage};
 
 use super::copy::PieceRequest;
 use super::{Aside, Meta, Output, Replica, Standing, convert};
@@ -261,10 +261,24 @@ impl Replica {
             && self.membership.voters().count() > 1
     }
 
-    /// Whether the log, which is in memory too, has grown too long to stand in for writes that the disk has lost.
-    pub fn is_log_too_long(&self) -> bool {
+    /// Whether the log can stand in for writes that the disk has lost. It does not have the pieces of a copy.
+    pub fn can_replay_lost_writes(&self) -> bool {
+        !matches!(self.meta.standing, Standing::Copying { .. }) && !self.is_log_too_long()
+    }
+
+    /// Whether the log, which is in memory too, has outgrown all that is kept for a purpose.
+    fn is_log_too_long(&self) -> bool {
         self.meta.standing == Standing::Member
             && self.log().bytes() > self.data.max_log_bytes * LOG_FACTOR_FOR_COPY
+    }
+
+    /// Whether `message` has effects for a log that is too long already, and that can't be compacted. A replica that took them
+    /// would run out of memory. The leader sends them again, and commits nothing meanwhile if it needs this vote.
+    pub(super) fn is_overfilled_by(&self, message: &RaftMessage) -> bool {
+        let is_effect = |entry: &Entry| matches!(entry.kind, EntryKind::Effect | EntryKind::Part);
+        self.data.problem.is_some()
+            && self.is_log_too_long()
+            && message.entries.iter().any(is_effect)
     }
 
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.

@@ -246,6 +246,25 @@ fn an_only_voter_that_cannot_flush_takes_no_write_once_its_log_is_too_long() {
 }
 
 #[test]
+fn a_needed_follower_that_cannot_flush_takes_no_write_until_its_log_is_short_again() {
+    for (limit, done) in [(1 << 20, [1, 2].as_slice()), (1, &[1])] {
+        let mut group = Group::new();
+        group.paused = Some(2);
+        group.nodes[1].is_disk_full = true;
+        group.nodes[1].replica.limit_log(limit);
+        group.write();
+
+        group.nodes[0].replica.propose(group.now, 2, Bytes::from_static(&[2, 3]));
+        group.run_for_a_minute();
+        assert_eq!(group.done, done);
+
+        group.nodes[1].is_disk_full = false;
+        group.run_for_a_minute();
+        assert_eq!(group.values()[..2], [3, 3]);
+    }
+}
+
+#[test]
 fn a_new_group_becomes_whole_whenever_one_of_its_new_members_is_damaged() {
     for (damaged, is_off_first) in [(1, false), (2, false), (1, true), (2, true)] {
         let mut polls = 0;

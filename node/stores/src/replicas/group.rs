@@ -105,8 +105,8 @@ pub(super) struct Shared {
     pub(super) applied: u64,
     /// Whether the data may keep further effects in memory.
     pub(super) may_defer_writes: bool,
-    /// Whether the log can no longer stand in for writes that the disk has lost.
-    pub(super) is_log_too_long: bool,
+    /// Whether the log can stand in for writes that the disk has lost.
+    pub(super) can_replay_lost_writes: bool,
     /// The index of the last of the applied effects when the latest work began.
     pub(super) last_effect: u64,
     /// The index up to which rows that were mended may have effects.

@@ -497,7 +497,7 @@ impl<'a> Task<'a> {
             shared.owns_data = owns_data;
             shared.applied = replica.applied();
             shared.may_defer_writes = replica.may_defer_writes();
-            shared.is_log_too_long = replica.is_log_too_long();
+            shared.can_replay_lost_writes = replica.can_replay_lost_writes();
             shared.is_stranded = is_stranded;
             shared.standing.clone_from(standing);
             shared.timeline.clone_from(&replica.meta().timeline);

@@ -66,11 +66,15 @@ pub(super) async fn run(
     done
 }
 
-/// Flushes the data. A lost write counts as damage once the log that is kept for it is too long.
+/// Flushes the data.
 async fn flush(group: &Group, machine: &dyn Machine) -> Result<Option<u64>, BackendError> {
-    let first_left = machine.flush().await?;
-    if first_left == Some(0) && group.with(|shared| shared.is_log_too_long) {
-        let why = "its disk has lost a write, which only its log has: restart the node";
+    check_flush(machine.flush().await?, group.with(|shared| shared.can_replay_lost_writes))
+}
+
+/// Counts a lost write as damage, unless the log is kept for it.
+fn check_flush(first_left: Option<u64>, can_replay: bool) -> Result<Option<u64>, BackendError> {
+    if first_left == Some(0) && !can_replay {
+        let why = "its disk has lost a write: restart the node";
         return Err(BackendError::Damaged(why.into()));
     }
     Ok(first_left)
@@ -360,4 +364,17 @@ pub(super) fn log_decision(state: &NodeState, store: &StoreInstance, decision: D
         Action::Remove(node) => format!("is removing {} from {store}", name(node)),
     };
     tracing::info!(term, "{} {step}: {cause}", name(state.id()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_write_is_damage_only_if_the_log_cannot_replay_it() {
+        assert!(matches!(check_flush(Some(0), false), Err(BackendError::Damaged(_))));
+        for (first_left, can_replay) in [(Some(0), true), (Some(7), false), (None, false)] {
+            assert_eq!(check_flush(first_left, can_replay).unwrap(), first_left);
+        }
+    }
 }

@@ -121,7 +121,7 @@ impl Machine for Replica {
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>> {
         self.with(|state| {
             state.reader.close();
-            state.data.flush().map(|()| None)
+            state.data.flush().map(|()| state.data.has_failed_sync.then_some(0))
         })
     }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
+use rustix::io::Errno;
 use tempfile::TempPath;
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::{PLAIN_FILES, Reserve, note_damage};
@@ -38,6 +39,8 @@ pub(super) struct Data {
     is_replaying: bool,
     /// Whether an object was marked as lost, and no check was requested yet.
     has_loss: bool,
+    /// A sync has failed. The kernel counts those writes as done, so only a replay of the log makes them durable.
+    pub(super) has_failed_sync: bool,
 }
 
 impl Data {
@@ -51,6 +54,7 @@ impl Data {
             was_copied: true,
             is_replaying: true,
             has_loss: false,
+            has_failed_sync: false,
         }
     }
 
@@ -130,7 +134,7 @@ impl Data {
             }
             Ok(())
         };
-        sync().map_err(|error| self.failed("sync", &error))?;
+        sync().map_err(|error| self.failed_to_write("sync", &error))?;
         self.unsynced.clear();
         Ok(())
     }
@@ -138,6 +142,7 @@ impl Data {
     pub(super) fn clear(&mut self) -> Result<(), BackendError> {
         self.staging = Staging::new(&self.root);
         self.is_replaying = true;
+        self.has_failed_sync = false;
         for name in names_in(&self.root).map_err(|error| self.failed("delete", &error))? {
             if name != DRAFTS {
                 Container::at(&self.root, &name.to_string_lossy()).remove()?;
@@ -218,7 +223,7 @@ impl Data {
                 self.staging.discard(|transfer| only.is_none_or(|only| only == transfer))
             }
         };
-        done.map_err(|error| self.failed("write", &error))
+        done.map_err(|error| self.failed_to_write("write", &error))
     }
 
     fn write(&mut self, part: &Part, draft: Option<TempPath>) -> io::Result<()> {
@@ -294,6 +299,12 @@ impl Data {
         self.touch(&folder.join(PLAIN_FILES));
         self.unsynced.extend(shards(folder)?.iter().map(|shard| folder.join(shard)));
         Ok(())
+    }
+
+    /// Like [`Self::failed`], for work that includes a sync of earlier writes. A lack of room or of descriptors has lost none.
+    pub(super) fn failed_to_write(&mut self, what: &str, error: &io::Error) -> BackendError {
+        self.has_failed_sync |= Errno::from_io_error(error) == Some(Errno::IO);
+        self.failed(what, error)
     }
 
     fn failed(&self, what: &str, error: &io::Error) -> BackendError {

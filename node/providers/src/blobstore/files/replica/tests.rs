@@ -391,3 +391,22 @@ async fn an_object_whose_staged_file_is_lost_is_damaged_until_it_is_written_agai
         assert_eq!(pieces(&follower).await, pieces(&group.machine).await);
     }
 }
+
+#[tokio::test]
+async fn after_a_failed_sync_the_log_is_kept_until_a_restart_or_a_new_copy() {
+    let folder = tempfile::tempdir().unwrap();
+    let fail = |machine: &Replica, code: rustix::io::Errno| {
+        machine.state.lock().data.failed_to_write("sync", &code.into());
+    };
+    let machine = opened(folder.path()).await;
+    fail(&machine, rustix::io::Errno::MFILE);
+    assert_eq!(machine.flush().await.unwrap(), None);
+
+    fail(&machine, rustix::io::Errno::IO);
+    for _ in 0..2 {
+        assert_eq!(machine.flush().await.unwrap(), Some(0));
+    }
+    assert_eq!(opened(folder.path()).await.flush().await.unwrap(), None);
+    machine.clear().await.unwrap();
+    assert_eq!(machine.flush().await.unwrap(), None);
+}
