@@ -2,7 +2,8 @@
 //!
 //! A frame consists of a `u32` length (little-endian, of what follows), a `u16` length of the head,
 //! the head (bincode), and the raw payload, so a body is never copied through the codec. The first
-//! call of each route on a stream carries the route; later ones refer to it by number. Upstream
+//! call of each route on a stream carries the route; later ones refer to it by number. If the length
+//! has its highest bit set, what follows it is compressed, which needs [`RELEASE_0_4`]. Upstream
 //! `bincode` is unmaintained (RUSTSEC-2025-0141), so nothing outside this module uses it directly,
 //! and golden bytes in the tests pin the format.
 

@@ -12,6 +12,9 @@ use crate::call::{CallError, CallHeader};
 /// smaller chunks, so that a small call never waits long behind a large one.
 pub const MAX_FRAME: usize = 1024 * 1024;
 
+/// The bit of a frame's length which says that the rest of the frame is compressed.
+const COMPRESSED: u32 = 1 << 31;
+
 /// The sender of a frame that either side of a call can send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Side {
@@ -153,6 +156,23 @@ impl FrameEncoder {
         }
         written
     }
+
+    /// Like [`Self::encode`], but appends the compressed form if `compress` returns one, which must be shorter.
+    pub fn encode_with(
+        &mut self,
+        frame: Frame,
+        out: &mut Vec<u8>,
+        compress: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
+    ) -> Result<(), WireError> {
+        let start = out.len();
+        self.encode(frame, out)?;
+        if let Some(compressed) = out.get(start + 4..).and_then(compress) {
+            out.truncate(start);
+            out.extend((compressed.len() as u32 | COMPRESSED).to_le_bytes());
+            out.extend(compressed);
+        }
+        Ok(())
+    }
 }
 
 fn write_after_lengths(
@@ -197,10 +217,19 @@ impl FrameDecoder {
 
     /// Returns the next complete frame, if any. After an error, the rest of the stream is unreadable.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
-        let Some(length) = self.buffer.first_chunk::<4>() else {
+        self.next_frame_with(|_| Err(WireError::Malformed("an unexpected compressed frame".into())))
+    }
+
+    /// Like [`Self::next_frame`], with the reverse of the compression of [`FrameEncoder::encode_with`].
+    pub fn next_frame_with(
+        &mut self,
+        expand: impl FnOnce(&[u8]) -> Result<Bytes, WireError>,
+    ) -> Result<Option<Frame>, WireError> {
+        let Some(prefix) = self.buffer.first_chunk::<4>() else {
             return Ok(None);
         };
-        let length = u32::from_le_bytes(*length) as usize;
+        let prefix = u32::from_le_bytes(*prefix);
+        let length = (prefix & !COMPRESSED) as usize;
         if length > MAX_FRAME {
             return Err(WireError::TooLong { length, limit: MAX_FRAME });
         }
@@ -210,6 +239,9 @@ impl FrameDecoder {
         }
         self.buffer.advance(4);
         let mut frame = self.buffer.split_to(length).freeze();
+        if prefix & COMPRESSED != 0 {
+            frame = expand(&frame)?;
+        }
         let cut = || WireError::Malformed("a frame without room for its head".into());
         let head = u16::from_le_bytes(*frame.first_chunk::<2>().ok_or_else(cut)?) as usize;
         frame.advance(2);
@@ -290,6 +322,29 @@ mod tests {
         encoder.encode(reply, &mut bytes).unwrap();
         assert_eq!(hex::encode(&bytes), GOLDEN);
     }
+
+    #[test]
+    fn a_compressed_frame_has_the_highest_bit_in_its_length() {
+        let reply =
+            Frame { head: FrameHead::Reply { call: 7, streams: true }, payload: "ok".into() };
+        let mut bytes = Vec::new();
+        let mut plain = Bytes::new();
+        let compress = |frame: &[u8]| {
+            plain = Bytes::copy_from_slice(frame);
+            Some(b"z".to_vec())
+        };
+        FrameEncoder::default().encode_with(reply.clone(), &mut bytes, compress).unwrap();
+        assert_eq!(
+            (hex::encode(&bytes), hex::encode(&plain)),
+            ("010000807a".into(), "03000107016f6b".into())
+        );
+
+        let mut decoder = FrameDecoder::default();
+        decoder.buffer().extend_from_slice(&bytes.repeat(2));
+        assert_eq!(decoder.next_frame_with(|_| Ok(plain)).unwrap(), Some(reply));
+        decoder.next_frame().unwrap_err();
+    }
+
     const GOLDEN: &str = "520000004c0000fb2c0101fc0065cd1d050601000b73686f702f6261736b65740c73686f702f70726963696e\
         671a6578616d706c653a73686f702f70726963696e6740302e312e3005707269636500010000617267731700\
         0000110000fb2c0101fc0065cd1d05060000010000617267730700000003000107016f6b";

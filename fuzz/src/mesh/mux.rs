@@ -9,7 +9,7 @@ use wattle_contracts::call::{
     CallError, CallHeader, CallRoute, Encoding, ErrorKind, Source, TraceContext,
 };
 use wattle_contracts::wire::{Frame, FrameDecoder, FrameEncoder, FrameHead, Side};
-use wattle_mesh_core::mux::{Event, Limits, Mux, Sent, WINDOW};
+use wattle_mesh_core::mux::{Event, FrameHistory, Limits, Mux, Sent, WINDOW};
 
 const LIMITS: Limits = Limits { calls: 4, queued_bytes: 64 * 1024 };
 
@@ -37,7 +37,8 @@ pub fn holds(data: &[u8]) {
     assert_eq!(mux.send(2, Side::Caller, &mut part, false), Sent::All);
     let mut decoder = FrameDecoder::default();
     decoder.buffer().extend_from_slice(data);
-    while let Ok(Some(frame)) = decoder.next_frame() {
+    let mut history = FrameHistory::default();
+    while let Ok(Some(frame)) = decoder.next_frame_with(|compressed| history.expand(compressed)) {
         if ledger.receive(&mut mux, frame).is_err() {
             break;
         }
@@ -153,6 +154,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         vec![call(1, false), call(2, true), data(2, caller, false), data(2, caller, true)],
         vec![call(2, true), data(2, caller, false), bare(FrameHead::Cancel { call: 2 })],
         (1..8).map(|number| call(number, false)).collect(),
+        (1..4)
+            .map(|number| Frame { payload: b"args".repeat(40).into(), ..call(number, false) })
+            .collect(),
         vec![reply(1, false), reply(2, true), data(2, callee, false), data(2, callee, true)],
         vec![
             bare(FrameHead::Credit { call: 2, from: callee, bytes: 100 }),
@@ -168,8 +172,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         vec![bare(FrameHead::Drain), call(9, true), data(9, caller, true), data(9, caller, true)],
     ];
     let written = |frames: Vec<Frame>| {
-        let (mut encoder, mut bytes) = (FrameEncoder::default(), Vec::new());
-        frames.into_iter().for_each(|frame| encoder.encode(frame, &mut bytes).unwrap());
+        let mut encoder = FrameEncoder::default();
+        let mut history = FrameHistory::default();
+        let mut bytes = Vec::new();
+        for frame in frames {
+            encoder.encode_with(frame, &mut bytes, |plain| history.compress(plain)).unwrap();
+        }
         bytes
     };
     streams.into_iter().map(written).collect()

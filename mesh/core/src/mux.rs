@@ -28,12 +28,14 @@
 //! for the writer before new work is refused or held back, [`WINDOW`] bytes of each body.
 
 mod body;
+mod compression;
 mod event;
 mod outcome;
 mod queue;
 mod receive;
 mod table;
 
+pub use compression::FrameHistory;
 pub use event::Event;
 pub use outcome::{Closed, Lost, OpenError, ReplyError, Sent, Violation};
 

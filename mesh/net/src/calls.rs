@@ -4,6 +4,7 @@
 //! batches all pending frames, and one task for each served call that has to wait. If no other call
 //! is in flight, the caller writes its frames itself. No lock is held across an await.
 
+mod codec;
 mod inbox;
 mod link;
 mod meter;

@@ -43,7 +43,7 @@ impl Kind {
                 ("/wattle/control/2", OPEN_RECORDS),
                 ("/wattle/control/1", VERSION),
             ],
-            Kind::Calls => &[("/wattle/call/1", VERSION)],
+            Kind::Calls => &[("/wattle/call/2", RELEASE_0_4), ("/wattle/call/1", VERSION)],
             Kind::Artifact => {
                 &[("/wattle/artifact/2", RELEASE_0_3), ("/wattle/artifact/1", VERSION)]
             }

@@ -1,4 +1,4 @@
-//! Compresses batches of replicas' messages, and segments of histories.
+//! Compresses the segments of histories.
 
 const ZSTD_LEVEL: i32 = 3;
 

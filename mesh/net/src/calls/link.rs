@@ -16,8 +16,9 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::Side;
 use wattle_mesh_core::mux::{Closed, Limits, Mux};
 
+use super::codec::Encoder;
 use super::inbox::Inbox;
-use super::meter::Meter;
+use super::meter::{Direction, Meter};
 use super::outbox::{Duplex, FrameQueue};
 use super::read::{self, Ended};
 use super::signal::Signal;
@@ -121,10 +122,11 @@ pub(crate) struct PeerLink {
 }
 
 impl PeerLink {
-    /// Creates a link on a new stream. It is driven by [`PeerLink::run`].
+    /// Creates a link on a new stream of this protocol `version`. It is driven by [`PeerLink::run`].
     pub(crate) fn new(
         peer: NodeId,
         stream: Stream,
+        version: u16,
         line: Arc<Line>,
         config: LinkConfig,
     ) -> Arc<Self> {
@@ -132,8 +134,8 @@ impl PeerLink {
             peer,
             mux: Mutex::new(Mux::new(config.limits)),
             stream: Duplex::new(Counted::new(stream, line.clone(), TrafficKind::Calls)),
+            outbox: FrameQueue::new(Encoder::new(line.clone(), version)),
             line,
-            outbox: FrameQueue::default(),
             room: Notify::new(),
             waiting: AtomicUsize::new(0),
             held: AtomicUsize::new(0),
@@ -187,7 +189,7 @@ impl PeerLink {
     ) -> Result<Reply, CallError> {
         let deadline = Instant::now() + header.time_left;
         let meter = Meter::new(&self.line, &header.route);
-        let body = meter.sent(&payload, body);
+        let body = meter.body(Direction::Sent, body);
         let (answer, answered) = oneshot::channel();
         let sender = body.as_ref().map(|_| Arc::new(Signal::default()));
         let handle = OutCall { answer: Some(answer), inbox: None, sender: sender.clone() };
@@ -200,10 +202,9 @@ impl PeerLink {
         match tokio::time::timeout_at(deadline, answered).await {
             Ok(Ok(outcome)) => {
                 under_way.armed = false;
-                outcome.map(|Reply { payload, body }| Reply {
-                    body: meter.received(&payload, body),
-                    payload,
-                })
+                let Reply { payload, body } = outcome?;
+                meter.count(Direction::Received, payload.len());
+                Ok(Reply { payload, body: meter.body(Direction::Received, body) })
             }
             Ok(Err(_)) => {
                 Err(CallError::new(ErrorKind::Internal, "the call was dropped without a response"))

@@ -17,45 +17,59 @@ pub(super) struct Meter<'a> {
     route: Option<Arc<CallRoute>>,
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Direction {
+    Sent,
+    Received,
+}
+
 impl<'a> Meter<'a> {
     pub(super) fn new(line: &'a Arc<Line>, route: &Arc<CallRoute>) -> Self {
         let kind = TrafficKind::of_call(route);
         Self { line, kind, route: line.charges().map(|_| Arc::clone(route)) }
     }
 
-    pub(super) fn sent(&self, payload: &Bytes, body: Option<BodyStream>) -> Option<BodyStream> {
-        self.count(payload, body, |line, kind, bytes| line.count(kind, bytes, 0))
+    /// Whether the call carries messages or the data of a store to another cell.
+    pub(super) fn is_far_data(&self) -> bool {
+        self.kind.is_some() && self.route.is_some()
     }
 
-    pub(super) fn received(&self, payload: &Bytes, body: Option<BodyStream>) -> Option<BodyStream> {
-        self.count(payload, body, |line, kind, bytes| line.count(kind, 0, bytes))
+    /// Counts a payload. That of a call may be compressed, so it counts when its frame is written or read.
+    pub(super) fn count(&self, direction: Direction, bytes: usize) {
+        add(self.line, self.kind, self.route.as_deref(), direction, bytes);
     }
 
-    fn count(
+    /// Counts the parts of `body` while they pass.
+    pub(super) fn body(
         &self,
-        payload: &Bytes,
+        direction: Direction,
         body: Option<BodyStream>,
-        add: fn(&Line, TrafficKind, usize),
     ) -> Option<BodyStream> {
         if self.kind.is_none() && self.route.is_none() {
             return body;
         }
-        let kind = self.kind;
-        let count = move |line: &Line, route: Option<&CallRoute>, bytes: usize| {
-            if let Some(kind) = kind {
-                add(line, kind, bytes);
-            }
-            if let Some((charges, route)) = line.charges().zip(route) {
-                charges.add(&route.target, bytes as u64);
-            }
-        };
-        count(self.line, self.route.as_deref(), payload.len());
-
         let body = body?;
         let line = Arc::clone(self.line);
+        let kind = self.kind;
         let route = self.route.clone();
-        Some(BodyStream::new(
-            body.inspect_ok(move |part| count(&line, route.as_deref(), part.len())),
-        ))
+        let count = move |part: &Bytes| add(&line, kind, route.as_deref(), direction, part.len());
+        Some(BodyStream::new(body.inspect_ok(count)))
+    }
+}
+
+fn add(
+    line: &Line,
+    kind: Option<TrafficKind>,
+    route: Option<&CallRoute>,
+    direction: Direction,
+    bytes: usize,
+) {
+    match (kind, direction) {
+        (Some(kind), Direction::Sent) => line.count(kind, bytes, 0),
+        (Some(kind), Direction::Received) => line.count(kind, 0, bytes),
+        (None, _) => {}
+    }
+    if let Some((charges, route)) = line.charges().zip(route) {
+        charges.add(&route.target, bytes as u64);
     }
 }

@@ -10,8 +10,9 @@ use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
 use futures::{AsyncRead, AsyncWrite};
-use wattle_contracts::wire::{Frame, FrameEncoder};
+use wattle_contracts::wire::Frame;
 
+use super::codec::Encoder;
 use crate::line::Counted;
 
 /// Maximum payload of one write, in bytes.
@@ -51,22 +52,27 @@ impl Duplex {
 }
 
 /// Frames that are encoded and not yet written.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct FrameQueue {
     writing: Mutex<Writing>,
     /// The writing task.
     waker: AtomicWaker,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Writing {
-    encoder: FrameEncoder,
+    encoder: Encoder,
     bytes: Vec<u8>,
     written: usize,
     due: Vec<Frame>,
 }
 
 impl FrameQueue {
+    pub(super) fn new(encoder: Encoder) -> Self {
+        let writing = Writing { encoder, bytes: Vec::new(), written: 0, due: Vec::new() };
+        Self { writing: Mutex::new(writing), waker: AtomicWaker::new() }
+    }
+
     /// Writes as many pending frames as possible without waiting. `take` supplies them, up to the
     /// given number of bytes.
     pub(super) fn flush(&self, stream: &Duplex, take: impl FnMut(&mut Vec<Frame>, usize)) {

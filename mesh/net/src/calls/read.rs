@@ -10,9 +10,10 @@ use std::task::{Context, Waker};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
-use wattle_contracts::wire::{Frame, FrameDecoder, FrameHead, Side, WireError};
+use wattle_contracts::wire::{Frame, FrameHead, Side, WireError};
 use wattle_mesh_core::mux::{Event, Violation};
 
+use super::codec::Decoder;
 use super::inbox::Inbox;
 use super::link::{Arriving, FRAMES_PER_WRITE, InCall, PeerLink};
 use super::serve::{Job, serve};
@@ -49,7 +50,7 @@ impl Ended {
 
 /// Reads until the stream ends.
 pub(super) async fn run(link: &Arc<PeerLink>) -> Ended {
-    let mut decoder = FrameDecoder::default();
+    let mut decoder = Decoder::new(Arc::clone(&link.line));
     let mut scratch = vec![0; READ_BYTES];
     let (mut jobs, mut turn) = (Vec::new(), 0);
     loop {
@@ -88,11 +89,7 @@ fn begin(job: Job) {
 }
 
 /// Processes all complete frames, and adds the new calls among them to `jobs`.
-fn take_all(
-    link: &Arc<PeerLink>,
-    decoder: &mut FrameDecoder,
-    jobs: &mut Vec<Job>,
-) -> Result<(), Ended> {
+fn take_all(link: &Arc<PeerLink>, decoder: &mut Decoder, jobs: &mut Vec<Job>) -> Result<(), Ended> {
     while let Some(frame) = decoder.next_frame()? {
         jobs.extend(take(link, frame)?);
     }

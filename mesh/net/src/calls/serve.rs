@@ -12,7 +12,7 @@ use wattle_mesh_core::mux::ReplyError;
 
 use super::inbox::Inbox;
 use super::link::{Arriving, PeerLink};
-use super::meter::Meter;
+use super::meter::{Direction, Meter};
 use super::signal::{CallOver, Signal};
 use super::source::{End, send_body};
 use crate::body::BodyStream;
@@ -39,7 +39,7 @@ pub(super) async fn serve(job: Job) {
     let body = inbox
         .map(|inbox| Arriving { link: link.clone(), call, side: Side::Callee, inbox }.into_body());
     let meter = Meter::new(&link.line, &header.route);
-    let body = meter.received(&payload, body);
+    let body = meter.body(Direction::Received, body);
     if header.hops > CallHeader::MAX_HOPS {
         let text = format!("the call passed through more than {} nodes", CallHeader::MAX_HOPS);
         return answer.fail(CallError::new(ErrorKind::NotAllowed, text));
@@ -76,7 +76,8 @@ pub(super) async fn serve(job: Job) {
         }
         Ok(Ok(Err(error))) => answer.fail(error),
         Ok(Ok(Ok(Reply { payload, body }))) => {
-            let body = meter.sent(&payload, body);
+            meter.count(Direction::Sent, payload.len());
+            let body = meter.body(Direction::Sent, body);
             answer.send(payload, body, &server).await;
         }
     }

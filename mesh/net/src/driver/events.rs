@@ -204,8 +204,8 @@ impl Driver {
                 });
             }
             Kind::Calls if connection.link.is_none() => {
-                let link =
-                    PeerLink::new(node, stream, connection.line.clone(), self.link_config.clone());
+                let line = connection.line.clone();
+                let link = PeerLink::new(node, stream, version, line, self.link_config.clone());
                 connection.link = Some(link.clone());
                 self.streams.spawn(async move { StreamEnd::Calls(id, link.run().await) });
             }

@@ -98,13 +98,6 @@ impl ReplicaHost {
                 Ok(Reply::new(Bytes::new()))
             }
             Request::Messages(envelopes) => self.receive_all(caller, envelopes, permit).await,
-            Request::Compressed(compressed) => {
-                let why = "compressed messages between replicas are invalid";
-                let envelopes = transport::decompress(&compressed);
-                let envelopes =
-                    envelopes.ok_or_else(|| CallError::new(ErrorKind::Internal, why))?;
-                self.receive_all(caller, envelopes, permit).await
-            }
         }
     }
 

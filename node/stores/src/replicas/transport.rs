@@ -3,7 +3,6 @@
 //! which halves the number of packets.
 
 use std::collections::HashMap;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::consensus::{Body, Message, RaftKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreSite;
-use wattle_contracts::wire::{self, WireError};
+use wattle_contracts::wire::WireError;
 use wattle_mesh_core::authorization::senders::StoreSenders;
 use wattle_node_base::rpc::{self, Protocol};
 use wattle_node_base::state::NodeState;
@@ -26,7 +25,6 @@ use wattle_node_storage::state::ReplicaName;
 
 use super::mend::Question;
 use super::{ReplicaHost, pieces};
-use crate::compression;
 
 /// The maximum number of messages that wait for one node. More are dropped, which Raft makes up for.
 const MAX_QUEUED: usize = 8192;
@@ -34,9 +32,6 @@ const MAX_QUEUED_PIECES: usize = 2;
 
 /// The size at which a batch is full, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
-
-/// The sizes of the batches that are compressed for another site, in bytes. A larger one would hold up other tasks.
-const COMPRESSED_BYTES: RangeInclusive<usize> = 384..=2 * BATCH_BYTES;
 
 /// The maximum number of batches that a node has not acknowledged.
 const MAX_IN_FLIGHT: usize = 16;
@@ -71,8 +66,6 @@ pub(super) enum Request {
     Mend(ComponentId, Option<StoreSite>, Question),
     /// The reply is the node's `Holdings` of a store, as JSON. Needs Wattle 0.4.
     Holdings(ComponentId, Option<StoreSite>),
-    /// The envelopes of `Messages`, [compressed](compress). Needs Wattle 0.4.
-    Compressed(Vec<u8>),
 }
 
 impl Request {
@@ -82,7 +75,7 @@ impl Request {
     /// The nodes that may send it, besides the members of the store's group.
     pub(super) fn senders(&self) -> StoreSenders {
         match self {
-            Self::Messages(_) | Self::Compressed(_) | Self::Parcel(_) => Self::MESSAGE_SENDERS,
+            Self::Messages(_) | Self::Parcel(_) => Self::MESSAGE_SENDERS,
             Self::Mend(..) => StoreSenders::Named,
             Self::Status(..) | Self::Holdings(..) => StoreSenders::Members,
         }
@@ -248,10 +241,7 @@ async fn deliver(
                 let payer = batch.iter().filter(|_| is_far).max_by_key(|one| one.size());
                 let payer = payer.map(|largest| largest.store.clone());
                 let has_entries = batch.iter().any(Envelope::has_entries);
-                let compresses = is_far && COMPRESSED_BYTES.contains(&bytes);
-                let request = compresses.then(|| compress(&batch)).flatten();
-                let request = request.unwrap_or(Request::Messages(batch));
-                calls.push(call_about(&state, node, payer, request, time));
+                calls.push(call_about(&state, node, payer, Request::Messages(batch), time));
                 was_used = true;
 
                 is_paused = is_far && has_entries && bytes < BATCH_BYTES && is_metered(&state, node);
@@ -269,7 +259,7 @@ async fn deliver(
     }
 }
 
-/// Whether `node` is at another site, and reads compressed batches, and those whose route names a store.
+/// Whether `node` is at another site, and reads batches whose route names a store.
 fn is_far_and_current(state: &NodeState, node: NodeId) -> bool {
     let Some(mesh) = state.mesh() else { return false };
     let view = mesh.view();
@@ -280,18 +270,6 @@ fn is_far_and_current(state: &NodeState, node: NodeId) -> bool {
 /// Whether the line to the node whose first key was `node` is metered.
 pub(super) fn is_metered(state: &NodeState, node: NodeId) -> bool {
     state.mesh().is_some_and(|mesh| mesh.is_metered(mesh.present(node)))
-}
-
-/// The request with `batch` in compressed form, if that is shorter.
-fn compress(batch: &Vec<Envelope>) -> Option<Request> {
-    let plain = wire::encode(batch).ok().filter(|plain| plain.len() <= *COMPRESSED_BYTES.end())?;
-    let compressed = compression::compress(&plain).ok()?;
-    (compressed.len() < plain.len()).then_some(Request::Compressed(compressed))
-}
-
-/// The envelopes of [`Request::Compressed`]; `None` if they are malformed or too large.
-pub(super) fn decompress(compressed: &[u8]) -> Option<Vec<Envelope>> {
-    wire::decode_large(&compression::decompress(compressed, *COMPRESSED_BYTES.end())?).ok()
 }
 
 /// Sends a request to `node`, under its present key.
