@@ -17,8 +17,8 @@ use rustls::pki_types::{
 };
 use rustls::server::ParsedCertificate;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, ServerConfig,
-    SignatureScheme, version,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, NamedGroup, OtherError,
+    ServerConfig, SignatureScheme, version,
 };
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
@@ -35,7 +35,10 @@ const HTTP: &[u8] = b"http/1.1";
 
 #[expect(deprecated, reason = "its replacement is a second cryptography library: see decision 66")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    // The first group is the one of which a client sends a share. Every version has this one, which is the fastest.
+    provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 /// The server configuration of the node with this key.
