@@ -2,8 +2,6 @@
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use wattle_contracts::call::{OperatorCall, OperatorCallProof};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::key::SigningKey;
@@ -95,13 +93,8 @@ pub(super) async fn sign(
     let unsigned = |error: String| ClientError::Unsigned(error);
     let (contract, function) = addressed(function).map_err(|error| unsigned(error.to_string()))?;
     let asks = OperatorCall { mesh, to, target, contract: &contract, function, arguments };
-    let proof = OperatorCallProof::sign(
-        key,
-        rand::make_rng::<SmallRng>().random(),
-        timestamp::now(),
-        &asks,
-    )
-    .map_err(|error| unsigned(error.to_string()))?;
+    let proof = OperatorCallProof::sign(key, rand::random(), timestamp::now(), &asks)
+        .map_err(|error| unsigned(error.to_string()))?;
     let proof = Base64Wire::of(&proof).map_err(|error| unsigned(error.to_string()))?;
     Ok(Some(SignedCallRequest { to, proof }))
 }

@@ -7,8 +7,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::error::Elapsed;
@@ -286,7 +284,7 @@ pub(super) fn first_few(mut names: Vec<String>) -> String {
 }
 
 fn sign(key: &SigningKey, asks: &OperatorCall<'_>) -> Result<Base64Wire, String> {
-    let nonce = rand::make_rng::<SmallRng>().random();
+    let nonce = rand::random();
     let now = timestamp::now();
     OperatorCallProof::sign(key, nonce, now, asks)
         .and_then(|proof| Base64Wire::of(&proof))

@@ -38,8 +38,6 @@ mod websocket;
 
 use std::sync::Arc;
 
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use wattle_mesh_core::outbox::OutboxWriter;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
@@ -118,7 +116,7 @@ impl CallRouter {
             http_client,
             tracer,
             logs,
-            outbox_writer: OutboxWriter::new(rand::make_rng::<SmallRng>().random()),
+            outbox_writer: OutboxWriter::new(rand::random()),
             reader_turns: ReaderTurns::default(),
             chosen_replicas: Default::default(),
             socket_quotas: sockets::SocketQuotas::new(),

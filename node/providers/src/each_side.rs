@@ -12,8 +12,6 @@ use anyhow::Result;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use wattle_contracts::id::ComponentId;
@@ -201,5 +199,5 @@ fn failed(error: anyhow::Error) -> BackendError {
 }
 
 fn random() -> u64 {
-    rand::make_rng::<SmallRng>().random()
+    rand::random()
 }

@@ -24,8 +24,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -168,7 +166,7 @@ impl Mqtt {
             return Ok(());
         }
         // The provider's own id would end its session. The default has the 23 characters that every broker accepts.
-        let random = rand::make_rng::<SmallRng>().random::<u64>() >> 24;
+        let random = rand::random::<u64>() >> 24;
         let client_id = format!("{}_check_{random:010x}", fixed_id.unwrap_or("wattle"));
         match self.connect(client_id.clone(), false).await {
             Ok((link, _)) => {

@@ -13,8 +13,6 @@ use async_nats::{HeaderMap, Message};
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
 use parking_lot::Mutex;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
@@ -86,7 +84,7 @@ impl Client {
             events.end(&error.to_string());
         });
 
-        let prefix = format!("_INBOX.{:032x}", rand::make_rng::<SmallRng>().random::<u128>());
+        let prefix = format!("_INBOX.{:032x}", rand::random::<u128>());
         Arc::new(Self { shared, prefix, max_payload, _task: AbortOnDropHandle::new(task) })
     }
 

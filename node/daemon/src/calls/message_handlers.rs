@@ -4,8 +4,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source};
@@ -123,7 +121,7 @@ impl MessageHandler for LocalHandlers {
                     .send(router.providers.request_at_broker(component, message, timeout).await?);
                 return Ok(());
             }
-            let slot = ReplySlot::new(rand::make_rng::<SmallRng>().random(), reply);
+            let slot = ReplySlot::new(rand::random(), reply);
             self.deliver(component, message, Some(slot)).await.map_err(handler_failure)
         })
     }

@@ -10,8 +10,6 @@ use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Incoming;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
@@ -103,7 +101,7 @@ async fn respond(
             return error_response(&error);
         }
         // Hide from remote clients what runs here and why it fails.
-        let id = format!("{:08x}", rand::make_rng::<SmallRng>().random::<u32>());
+        let id = format!("{:08x}", rand::random::<u32>());
         let trace_id = traced.id();
         match error.kind {
             ErrorKind::NotLinked => tracing::debug!(id, trace_id, %error, "a request failed"),

@@ -11,8 +11,6 @@ use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use rustix::process::{Resource, getrlimit};
 use tokio_util::task::TaskTracker;
 use wattle_contracts::call::{CallError, ErrorKind};
@@ -92,7 +90,7 @@ impl WebSocketServer {
                 at_limit("the client's address", "name a proxy with --trusted-proxy")
             }
         })?;
-        let connection = connection_id(self.state.id(), rand::make_rng::<SmallRng>().random());
+        let connection = connection_id(self.state.id(), rand::random());
         let registration =
             self.router.websockets().register(connection.as_str().into(), target, self.max_per_app);
         let registration = registration.ok_or_else(|| at_limit("the app", "add a gateway"))?;

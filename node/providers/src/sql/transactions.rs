@@ -5,8 +5,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -69,7 +67,7 @@ impl Transactions {
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         }
         // The id is random, so that other components can't guess it.
-        let id = rand::make_rng::<SmallRng>().random();
+        let id = rand::random();
         let timer = tokio::spawn(end_in_time(Arc::downgrade(&self.0), id, until)).abort_handle();
         let ended = CancellationToken::new();
         table.insert(id, Open { owner, until, transaction: Some(transaction), timer, ended });

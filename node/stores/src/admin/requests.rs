@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordKey, StoreInstance};
@@ -62,9 +60,7 @@ impl StoreAdmin {
         }
         self.check_same_store(store, to).await?;
         let (mover, attempt) = match self.keyvalue.handoff(&name)? {
-            None | Some(Handoff::Received { .. }) => {
-                (Mover::new(), rand::make_rng::<SmallRng>().random())
-            }
+            None | Some(Handoff::Received { .. }) => (Mover::new(), rand::random()),
             // The data is there: only the record is missing.
             Some(Handoff::Moved { to: there, attempt, record: None }) if there == to => {
                 (Mover::resumed(false), attempt)

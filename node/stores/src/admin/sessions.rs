@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use wattle_contracts::id::{ComponentId, NodeId};
 
 /// Maximum number of open sessions.
@@ -28,7 +26,7 @@ impl StoreSessions {
             return None;
         }
         // The id is unguessable, so a node that knows it got it from the operator.
-        let id = rand::make_rng::<SmallRng>().random();
+        let id = rand::random();
         open.insert(id, (store, node));
         Some(StoreSession { id, all: Arc::clone(self) })
     }

@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -265,7 +263,7 @@ pub(super) async fn serve(
         }
         Request::Pull(base, packing) => {
             replica.check_receiver(caller, &base).map_err(another_store)?;
-            let offer = Offer::new(replica, rand::make_rng::<SmallRng>().random(), base)?;
+            let offer = Offer::new(replica, rand::random(), base)?;
             part(replica, caller, offer, (String::new(), packing)).await?
         }
         Request::Continue { difference, from, packing } => {

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use futures::TryStreamExt as _;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::task::spawn_blocking;
 use wattle_mesh_core::merge::Vector;
 use wattle_node_providers::each_side::{MergingBlobs, Stored};
@@ -36,7 +34,7 @@ pub(super) async fn pack(
         vector.get_or_insert_default().join(&spool.difference.vector);
         send(spool, cursor, blobs, &out).await?;
     }
-    let id = rand::make_rng::<SmallRng>().random();
+    let id = rand::random();
     let offer = || {
         let (snapshot, base) = (replica.snapshot()?, vector.clone().unwrap_or_default());
         let difference = snapshot.read(|step| Ok(step.offer(id, base).ok()))?;

@@ -6,8 +6,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -123,7 +121,7 @@ impl Keeper {
                 delay = FIRST_RETRY_DELAY;
             }
             // Jitter keeps nodes that were disconnected together from reconnecting together.
-            let pause = delay.mul_f64(rand::make_rng::<SmallRng>().random_range(0.5..1.0));
+            let pause = delay.mul_f64(rand::random_range(0.5..1.0));
             self.end.run_until_cancelled(sleep(pause)).await;
             delay = (delay * 2).min(MAX_RETRY_DELAY);
         }

@@ -8,8 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use ring::digest::{Context as Hasher, SHA256};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
@@ -92,7 +90,7 @@ impl Uploads {
         let hasher = Mutex::new(Hasher::new(&SHA256));
         let file = Arc::new(UploadedFile { folder: self.scratch()?.into(), hasher, replace });
         File::create(file.path())?;
-        let id = rand::make_rng::<SmallRng>().random();
+        let id = rand::random();
         let expires = Instant::now() + IDLE_TIMEOUT;
         let mut all = self.lock();
         // This one takes the place of an interrupted attempt.

@@ -5,8 +5,6 @@ use std::fs::File;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use wattle_runtime::BlobData;
 
 use super::effect::{Change, Part};
@@ -43,7 +41,7 @@ impl Transfer {
     ) -> Result<Self, BackendError> {
         let mut transfer = Self {
             log: Arc::clone(log),
-            id: rand::make_rng::<SmallRng>().random::<u64>() & !OF_COPY,
+            id: rand::random::<u64>() & !OF_COPY,
             header: Header::new(object),
             offset: 0,
             rest: Vec::new(),

@@ -11,8 +11,6 @@ use std::ptr::{null, null_mut};
 use std::sync::atomic::{AtomicPtr, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
 
 use super::{FileCharge, Quota};
@@ -96,8 +94,7 @@ unsafe extern "C" fn open(
 
 /// A new path in the database's folder, ended by two zeros as SQLite's own names are. It is unlinked when it is open.
 fn temporary_name(quota: &Quota) -> Vec<u8> {
-    let path =
-        quota.folder.join(format!(".tmp-{:016x}", rand::make_rng::<SmallRng>().random::<u64>()));
+    let path = quota.folder.join(format!(".tmp-{:016x}", rand::random::<u64>()));
     let mut name = path.into_os_string().into_vec();
     name.extend([0, 0]);
     name

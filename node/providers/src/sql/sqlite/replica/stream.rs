@@ -3,8 +3,6 @@
 use std::io;
 
 use bytes::Bytes;
-use rand::RngExt as _;
-use rand::rngs::SmallRng;
 
 use super::effect::Effect;
 use super::lead::Lead;
@@ -27,13 +25,7 @@ pub(super) struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     pub(super) fn new(lead: &'a Lead, view: &'a View) -> Self {
-        Self {
-            lead,
-            view,
-            transaction: rand::make_rng::<SmallRng>().random(),
-            length: 0,
-            samples: Vec::new(),
-        }
+        Self { lead, view, transaction: rand::random(), length: 0, samples: Vec::new() }
     }
 
     /// Proposes `effect` as the next part. Blocks while too many earlier ones are not applied.
