@@ -95,10 +95,10 @@ use self::log::Logs;
 pub use self::log::{
     Accepted, Bodies, BodyQuery, CopiedMessage, Inquiry, LogContext, LogEntries, LogId, LogName,
     LogOutput, LogSession, LogTask, LostMessages, MessageOutcome, NewMessage, NodeReply, NodeTask,
-    NodeWrite, Order, OrderError, Remaining, Replay, Routes, SkippedRow, Statements, Ticket,
-    create_log_tables, fit_log_holdings, has_row, is_log_question, log_stores, logged_providers,
-    mark_restored_outbox, outcome_query, read_outcome, relayed_log_holdings, store_name_query,
-    unanswered_groups,
+    NodeWrite, Order, OrderError, ReadPace, Remaining, Replay, Routes, SkippedRow, Statements,
+    Ticket, create_log_tables, fit_log_holdings, has_row, is_log_question, log_stores,
+    logged_providers, mark_restored_outbox, outcome_query, read_outcome, relayed_log_holdings,
+    store_name_query, unanswered_groups,
 };
 pub use self::outbox_call::{
     OutboxCall, OutboxCallError, PreparedCall, PreparedMessage, outcome_reply, reply_address,

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::outbox::{LogName, Statements, log_stores};
+use wattle_mesh_core::outbox::{LogName, ReadPace, Statements, log_stores};
 use wattle_mesh_net::{LogError, LogHost, LogState, LogStep, Mesh, Messenger, OpenLog};
 use wattle_node_base::pace::Pace;
 use wattle_node_providers::backends::LocalProvider;
@@ -29,12 +29,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after the last commit, which may have outlasted its caller, at which the rows are read once more.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Minimum interval between two reads of new rows. Under load, the commits of that time share one.
-const MIN_READ_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The same if each read sends a batch to a tiebreaker over a metered line. A lone commit is still read at once.
-const METERED_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The least pause after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
@@ -201,14 +195,14 @@ async fn relay(
     let (mut changes, mut leads) = (messenger.watch_logs(), providers.replicas.watch_leads());
     let mut problem: Option<String> = None;
     let mut has_news = true;
+    let mut pace = ReadPace::default();
     let mut read_at = Instant::now();
     let mut poll_at = None;
     loop {
         let mut failure = None;
         if std::mem::take(&mut has_news) {
             let is_metered = providers.replicas.has_metered_tiebreaker(&store);
-            let interval = if is_metered { METERED_READ_INTERVAL } else { MIN_READ_INTERVAL };
-            read_at = Instant::now() + interval;
+            read_at = Instant::now() + pace.handle_read(providers.state.now(), is_metered);
             match providers.log_names(&store).await {
                 Ok(names) => {
                     if names.is_empty() {
