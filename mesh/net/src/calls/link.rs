@@ -300,17 +300,19 @@ impl PeerLink {
     /// Stops new calls to the peer if the link is idle, and returns whether it is. The stream can
     /// then be closed without losing a call that another task is about to make.
     pub(crate) fn drain_if_idle(&self) -> bool {
-        let mut mux = self.mux();
-        let is_idle = mux.is_idle() && self.outbox.is_empty();
-        if is_idle {
-            mux.start_draining();
-        }
-        is_idle
+        self.outbox.is_empty_and(|| {
+            let mut mux = self.mux();
+            let is_idle = mux.is_idle();
+            if is_idle {
+                mux.start_draining();
+            }
+            is_idle
+        })
     }
 
     /// Whether no call is in flight and everything is written.
     pub(crate) fn is_idle(&self) -> bool {
-        self.mux().is_idle() && self.outbox.is_empty()
+        self.outbox.is_empty_and(|| self.mux().is_idle())
     }
 
     /// Whether the stream is still open.

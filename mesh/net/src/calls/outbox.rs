@@ -110,10 +110,12 @@ impl FrameQueue {
         self.waker.wake();
     }
 
-    /// Whether everything that was encoded is written.
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether everything that was encoded is written, and `check` holds too. No frame is taken in between.
+    ///
+    /// The writer locks the multiplexer while it holds this queue, so a caller that locked it first would deadlock.
+    pub(super) fn is_empty_and(&self, check: impl FnOnce() -> bool) -> bool {
         let writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        writing.bytes.is_empty()
+        writing.bytes.is_empty() && check()
     }
 }
 
