@@ -157,7 +157,7 @@ impl FrameEncoder {
         written
     }
 
-    /// Like [`Self::encode`], but appends the compressed form if `compress` returns one, which must be shorter.
+    /// Like [`Self::encode`], but appends the compressed form if `compress` returns one, which must fit into a frame.
     pub fn encode_with(
         &mut self,
         frame: Frame,

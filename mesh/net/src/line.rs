@@ -100,6 +100,26 @@ impl Line {
     }
 }
 
+#[cfg(test)]
+impl Line {
+    /// A line without a connection, which leaves the cell unless it `is_near`.
+    pub(crate) fn unconnected(is_near: bool) -> Arc<Self> {
+        #[derive(Debug)]
+        struct Silent;
+        impl Gauge for Silent {
+            fn read(&self) -> Reading {
+                Reading::default()
+            }
+        }
+
+        let line = Self::new(Transport::Quic, Silent);
+        if !is_near {
+            line.charges.get_or_init(Arc::default);
+        }
+        line
+    }
+}
+
 /// The lines of all connections, and the traffic of those that have ended.
 #[derive(Debug, Default)]
 pub(crate) struct Lines(Mutex<Table>);

@@ -4,8 +4,8 @@
 //! is a [patch](crate::patch) against the last compressed frames of its direction. The stream is ordered and reliable, which
 //! gives both ends the same history without any negotiation, and a new stream begins with none.
 //!
-//! The size of a patch tells an observer of the line how much a frame resembles that history. So the driver leaves out the
-//! calls of components and operators, in which a stranger's text travels beside a credential again and again.
+//! The size of a patch tells an observer of the line how much a frame resembles that history. So the driver compresses only
+//! messages and the data of stores. In an HTTP request, a stranger's text travels beside a credential again and again.
 
 use std::ops::RangeInclusive;
 
@@ -30,7 +30,8 @@ const FRAME_BYTES: RangeInclusive<usize> = 64..=512 << 10;
 pub struct FrameHistory(Vec<u8>);
 
 impl FrameHistory {
-    /// The shorter form of `frame`, if it has one. That must then be sent.
+    /// The compressed form of `frame`, unless its size rules that out. It must be sent even if it is a few bytes longer: the
+    /// frames after it gain from it.
     pub fn compress(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         if !FRAME_BYTES.contains(&frame.len()) {
             return None;
@@ -38,10 +39,8 @@ impl FrameHistory {
         // A patch counts back from the end of its base, so the other end can apply it to the whole history.
         let base = last(&self.0, MIN_BASE_BYTES.max(BASE_FACTOR * frame.len()));
         let compressed = patch::make(base, frame, Effort::Fast).ok()?;
-        (compressed.len() < frame.len()).then(|| {
-            self.push(frame);
-            compressed
-        })
+        self.push(frame);
+        Some(compressed)
     }
 
     /// Reverses [`Self::compress`] at the other end. After an error, the rest of the stream is unreadable.
@@ -81,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_frame_that_repeats_an_earlier_one_costs_a_few_bytes() {
-        let frame = [noise(1, 1000), vec![0; 100]].concat();
+        let frame = noise(1, 1000);
         let mut history = FrameHistory::default();
         assert!(history.compress(&frame).unwrap().len() > 1000);
         assert!(history.compress(&frame).unwrap().len() < 30);
@@ -109,7 +108,7 @@ mod tests {
             for (seed, size, repeats) in frames {
                 let frame = noise(seed, size).repeat(repeats);
                 if let Some(compressed) = sender.compress(&frame) {
-                    prop_assert!(compressed.len() < frame.len());
+                    prop_assert!(compressed.len() < frame.len() + 32 + frame.len() / 100);
                     prop_assert_eq!(receiver.expand(&compressed).unwrap(), frame);
                 }
                 prop_assert_eq!(&sender.0, &receiver.0);

@@ -74,3 +74,58 @@ impl Decoder {
         Ok(frame)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use wattle_contracts::call::{CallHeader, CallRoute, Encoding, Source, TraceContext};
+
+    use super::*;
+    use crate::line::TrafficKind;
+
+    const PAYLOAD_BYTES: usize = 4000;
+
+    fn call(source: Source) -> Frame {
+        let route = CallRoute {
+            source,
+            target: "chain/office".parse().unwrap(),
+            contract: "example:chain/books".parse().unwrap(),
+            function: "book".into(),
+            encoding: Encoding::Message,
+        };
+        let header = Box::new(CallHeader {
+            time_left: Duration::from_secs(1),
+            trace: TraceContext::default(),
+            route: Arc::new(route),
+            hops: 1,
+            relay: None,
+        });
+        let head = FrameHead::Call { call: 1, header, streams: false };
+        Frame { head, payload: vec![7; PAYLOAD_BYTES].into() }
+    }
+
+    #[test]
+    fn only_data_for_another_cell_of_0_4_is_compressed_and_both_ends_count_what_has_travelled() {
+        for (source, is_near, version, is_compressed) in [
+            (Source::Messages, false, wire::RELEASE_0_4, true),
+            (Source::Messages, false, wire::VERSION, false),
+            (Source::Messages, true, wire::RELEASE_0_4, false),
+            (Source::Gateway, false, wire::RELEASE_0_4, false),
+        ] {
+            let frame = call(source.clone());
+            let line = Line::unconnected(is_near);
+            let mut bytes = Vec::new();
+            Encoder::new(Arc::clone(&line), version).encode(frame.clone(), &mut bytes).unwrap();
+            assert_eq!(bytes.len() < PAYLOAD_BYTES, is_compressed, "{source:?} {version}");
+
+            let mut decoder = Decoder::new(Arc::clone(&line));
+            decoder.buffer().extend_from_slice(&bytes);
+            assert_eq!(decoder.next_frame().unwrap(), Some(frame));
+
+            let counted = line.traffic().of(TrafficKind::Messages);
+            let size = if source == Source::Messages { bytes.len().min(PAYLOAD_BYTES) } else { 0 };
+            assert_eq!([counted.sent, counted.received], [size as u64; 2]);
+        }
+    }
+}

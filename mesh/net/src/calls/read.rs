@@ -23,8 +23,10 @@ use crate::service::Reply;
 /// Size of one read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Number of consecutive reads after which the task yields.
-const READS_PER_TURN: u32 = 64;
+/// Size of the frames after which the task yields, in bytes, and what each counts besides its payload. The compressed frames of
+/// one read can expand to a gigabyte.
+const BYTES_PER_TURN: usize = 4 << 20;
+const FRAME_COST: usize = 4096;
 
 /// Why a stream ended.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +54,8 @@ impl Ended {
 pub(super) async fn run(link: &Arc<PeerLink>) -> Ended {
     let mut decoder = Decoder::new(Arc::clone(&link.line));
     let mut scratch = vec![0; READ_BYTES];
-    let (mut jobs, mut turn) = (Vec::new(), 0);
+    let mut jobs = Vec::new();
+    let mut budget = BYTES_PER_TURN;
     loop {
         let read = match poll_fn(|cx| link.stream.poll_read(cx, &mut scratch)).await {
             Ok(read) => read,
@@ -62,19 +65,22 @@ pub(super) async fn run(link: &Arc<PeerLink>) -> Ended {
             return if decoder.is_between_frames() { Ended::Closed } else { Ended::CutShort };
         }
         decoder.buffer().extend_from_slice(scratch.get(..read).unwrap_or_default());
-        if let Err(ended) = take_all(link, &mut decoder, &mut jobs) {
-            return ended;
-        }
-        for (begun, job) in jobs.drain(..).enumerate() {
-            // Let QUIC's task send the responses so far, so that the peer can process them meanwhile.
-            if begun > 0 && begun % FRAMES_PER_WRITE == 0 {
-                tokio::task::yield_now().await;
+        loop {
+            if let Err(ended) = take_some(link, &mut decoder, &mut jobs, &mut budget) {
+                return ended;
             }
-            begin(job);
-        }
-        turn += 1;
-        if turn % READS_PER_TURN == 0 {
+            for (begun, job) in jobs.drain(..).enumerate() {
+                // Let QUIC's task send the responses so far, so that the peer can process them meanwhile.
+                if begun > 0 && begun % FRAMES_PER_WRITE == 0 {
+                    tokio::task::yield_now().await;
+                }
+                begin(job);
+            }
+            if budget > 0 {
+                break;
+            }
             tokio::task::yield_now().await;
+            budget = BYTES_PER_TURN;
         }
     }
 }
@@ -88,9 +94,17 @@ fn begin(job: Job) {
     }
 }
 
-/// Processes all complete frames, and adds the new calls among them to `jobs`.
-fn take_all(link: &Arc<PeerLink>, decoder: &mut Decoder, jobs: &mut Vec<Job>) -> Result<(), Ended> {
-    while let Some(frame) = decoder.next_frame()? {
+/// Processes complete frames while `budget` lasts, and adds the new calls among them to `jobs`.
+fn take_some(
+    link: &Arc<PeerLink>,
+    decoder: &mut Decoder,
+    jobs: &mut Vec<Job>,
+    budget: &mut usize,
+) -> Result<(), Ended> {
+    while *budget > 0
+        && let Some(frame) = decoder.next_frame()?
+    {
+        *budget = budget.saturating_sub(FRAME_COST + frame.payload.len());
         jobs.extend(take(link, frame)?);
     }
     // No other task would flush the rejections that were just queued.

@@ -11,10 +11,13 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const FIRST_METERED_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_METERED_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The growth with each read that comes within this time after it was allowed. A short burst thus delays little that follows.
+/// The growth of the interval with each read of a stream. A short burst thus delays little that follows.
 const STEP: Duration = Duration::from_millis(250);
 
-/// The pace of one database's reads. A lone commit is always read at once.
+/// A read belongs to a stream if it comes at most this long after it was allowed.
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+/// The pace of one database's reads. A commit that follows a pause is read at once.
 #[derive(Debug, Default)]
 pub struct ReadPace {
     interval: Duration,
@@ -24,7 +27,7 @@ pub struct ReadPace {
 impl ReadPace {
     /// Notes a read, and returns the time until the next one may begin.
     pub fn handle_read(&mut self, now: Time, is_metered: bool) -> Duration {
-        let is_stream = now <= self.next_read.plus(STEP);
+        let is_stream = now <= self.next_read.plus(MAX_PAUSE);
         self.interval = match (is_metered, is_stream) {
             (false, _) => INTERVAL,
             (true, false) => FIRST_METERED_INTERVAL,
