@@ -122,10 +122,10 @@ impl Replica {
         let (raft, is_member) = (&self.raft.raft, self.meta.standing == Standing::Member);
         let (last, is_current) = (raft.raft_log.last_index(), term >= raft.term);
         let is_valid = match kind {
+            RaftKind::Append | RaftKind::Heartbeat if self.is_overfilled() => false,
             RaftKind::Append => {
                 position.index > 0
                     && !self.is_swamped_by(&message)
-                    && !self.is_overfilled_by(&message)
                     && (1..=term).contains(&position.term)
                     && convert::is_contiguous(position, &message.entries, term)
                     // The log of a replica without data stays as it is. Its refusal makes the leader offer a copy.

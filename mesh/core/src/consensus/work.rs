@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use wattle_contracts::consensus::{Body, Entry, EntryKind, RaftMessage};
+use wattle_contracts::consensus::{Body, EntryKind};
 
 use super::copy::PieceRequest;
 use super::{Aside, Meta, Output, Replica, Standing, convert};
@@ -272,13 +272,15 @@ impl Replica {
             && self.log().bytes() > self.data.max_log_bytes * LOG_FACTOR_FOR_COPY
     }
 
-    /// Whether `message` has effects for a log that is too long already, and that can't be compacted. A replica that took them
-    /// would run out of memory. The leader sends them again, and commits nothing meanwhile if it needs this vote.
-    pub(super) fn is_overfilled_by(&self, message: &RaftMessage) -> bool {
-        let is_effect = |entry: &Entry| matches!(entry.kind, EntryKind::Effect | EntryKind::Part);
-        self.data.problem.is_some()
-            && self.is_log_too_long()
-            && message.entries.iter().any(is_effect)
+    /// Whether its log is too long, and the work that would shorten it keeps failing. Further entries would use up the memory.
+    ///
+    /// It ignores heartbeats too. A leader that got responses to those would send the same entries again after each.
+    pub(super) fn is_overfilled(&self) -> bool {
+        // Only work that succeeds ends the problem, so some must be left.
+        let has_work = self.data.is_busy()
+            || self.data.flush_at.is_some()
+            || self.data.applied < self.committed;
+        self.data.problem.is_some() && has_work && self.is_log_too_long()
     }
 
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.

@@ -19,6 +19,7 @@ mod mend;
 mod pieces;
 mod proposer;
 mod staging;
+mod syncs;
 mod transfer;
 
 use std::path::{Path, PathBuf};
@@ -121,7 +122,7 @@ impl Machine for Replica {
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>> {
         self.with(|state| {
             state.reader.close();
-            state.data.flush().map(|()| state.data.has_failed_sync.then_some(0))
+            state.data.flush().map(|()| state.data.syncs.has_failed().then_some(0))
         })
     }
 

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
-use rustix::io::Errno;
 use tempfile::TempPath;
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::{PLAIN_FILES, Reserve, note_damage};
 
 use super::effect::{Change, Part};
 use super::staging::{OF_COPY, STAGED, Staging};
+use super::syncs::Syncs;
 use crate::blobstore::files::container::{self, Container, shards};
 use crate::blobstore::files::draft::{Draft, delete_abandoned, publish};
 use crate::blobstore::files::{DRAFTS, check_room, names_in};
@@ -39,8 +39,7 @@ pub(super) struct Data {
     is_replaying: bool,
     /// Whether an object was marked as lost, and no check was requested yet.
     has_loss: bool,
-    /// A sync has failed. The kernel counts those writes as done, so only a replay of the log makes them durable.
-    pub(super) has_failed_sync: bool,
+    pub(super) syncs: Syncs,
 }
 
 impl Data {
@@ -54,7 +53,7 @@ impl Data {
             was_copied: true,
             is_replaying: true,
             has_loss: false,
-            has_failed_sync: false,
+            syncs: Syncs::default(),
         }
     }
 
@@ -124,17 +123,17 @@ impl Data {
     }
 
     pub(super) fn flush(&mut self) -> Result<(), BackendError> {
-        let sync = || -> io::Result<()> {
-            self.staging.sync()?;
+        let mut sync = || -> io::Result<()> {
+            self.staging.sync(&mut self.syncs)?;
             for folder in &self.unsynced {
                 match File::open(folder) {
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    folder => folder?.sync_all()?,
+                    opened => self.syncs.check(folder, opened?.sync_all())?,
                 }
             }
             Ok(())
         };
-        sync().map_err(|error| self.failed_to_write("sync", &error))?;
+        sync().map_err(|error| self.failed("sync", &error))?;
         self.unsynced.clear();
         Ok(())
     }
@@ -142,7 +141,7 @@ impl Data {
     pub(super) fn clear(&mut self) -> Result<(), BackendError> {
         self.staging = Staging::new(&self.root);
         self.is_replaying = true;
-        self.has_failed_sync = false;
+        self.syncs = Syncs::default();
         for name in names_in(&self.root).map_err(|error| self.failed("delete", &error))? {
             if name != DRAFTS {
                 Container::at(&self.root, &name.to_string_lossy()).remove()?;
@@ -223,7 +222,7 @@ impl Data {
                 self.staging.discard(|transfer| only.is_none_or(|only| only == transfer))
             }
         };
-        done.map_err(|error| self.failed_to_write("write", &error))
+        done.map_err(|error| self.failed("write", &error))
     }
 
     fn write(&mut self, part: &Part, draft: Option<TempPath>) -> io::Result<()> {
@@ -231,7 +230,7 @@ impl Data {
             Some(draft) => Some(draft.to_path_buf()),
             None => {
                 self.touch_staged();
-                self.staging.write(part)?
+                self.staging.write(part, &mut self.syncs)?
             }
         };
         let Some(container) = &part.container else { return Ok(()) };
@@ -265,11 +264,11 @@ impl Data {
     }
 
     /// Syncs the folders from the root to `file`.
-    fn sync_path(&self, file: &Path) -> io::Result<()> {
+    fn sync_path(&mut self, file: &Path) -> io::Result<()> {
         let folders = file.ancestors().skip(1).take_while(|folder| folder.starts_with(&self.root));
         folders
             .filter(|folder| folder.exists())
-            .try_for_each(|folder| File::open(folder)?.sync_all())
+            .try_for_each(|folder| self.syncs.check(folder, File::open(folder)?.sync_all()))
     }
 
     fn end_copy(&mut self) -> Result<(), BackendError> {
@@ -299,12 +298,6 @@ impl Data {
         self.touch(&folder.join(PLAIN_FILES));
         self.unsynced.extend(shards(folder)?.iter().map(|shard| folder.join(shard)));
         Ok(())
-    }
-
-    /// Like [`Self::failed`], for work that includes a sync of earlier writes. A lack of room or of descriptors has lost none.
-    pub(super) fn failed_to_write(&mut self, what: &str, error: &io::Error) -> BackendError {
-        self.has_failed_sync |= Errno::from_io_error(error) == Some(Errno::IO);
-        self.failed(what, error)
     }
 
     fn failed(&self, what: &str, error: &io::Error) -> BackendError {

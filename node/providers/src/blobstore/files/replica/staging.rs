@@ -9,6 +9,7 @@ use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 
 use super::effect::Part;
+use super::syncs::Syncs;
 use crate::blobstore::files::checksums::Hasher;
 use crate::blobstore::files::{PART, names_in};
 
@@ -45,7 +46,7 @@ impl Staging {
     }
 
     /// Writes a part, unless an earlier one is missing. After the last, it returns the complete and synced file.
-    pub(super) fn write(&mut self, part: &Part) -> io::Result<Option<PathBuf>> {
+    pub(super) fn write(&mut self, part: &Part, syncs: &mut Syncs) -> io::Result<Option<PathBuf>> {
         let path = self.path(part.transfer);
         if part.offset == 0 {
             make_private_folder(&self.folder)?;
@@ -74,9 +75,11 @@ impl Staging {
             self.hashers.insert(part.transfer, hasher);
             return Ok(None);
         }
+        // Once it is published, a replay would no longer write its parts again.
+        syncs.require_intact(&path)?;
         _ = fremovexattr(&file, FLUSHED);
         hasher.store(&file)?;
-        file.sync_all()?;
+        syncs.check(&path, file.sync_all())?;
         Ok(Some(path))
     }
 
@@ -114,7 +117,7 @@ impl Staging {
     }
 
     /// Syncs the contents of all files.
-    pub(super) fn sync(&self) -> io::Result<()> {
+    pub(super) fn sync(&self, syncs: &mut Syncs) -> io::Result<()> {
         for transfer in self.transfers()? {
             let file = File::open(self.path(transfer))?;
             if let Some(hasher) = self.hashers.get(&transfer) {
@@ -122,7 +125,7 @@ impl Staging {
                 // Some file systems have no attributes. An earlier value stays true of its part of the file.
                 _ = fsetxattr(&file, FLUSHED, value.as_flattened(), XattrFlags::empty());
             }
-            file.sync_all()?;
+            syncs.check(&self.path(transfer), file.sync_all())?;
         }
         Ok(())
     }
@@ -185,8 +188,8 @@ mod tests {
                 container: None,
             };
             let mut staging = Staging::new(root.path());
-            staging.write(&part).unwrap();
-            staging.sync().unwrap();
+            staging.write(&part, &mut Syncs::default()).unwrap();
+            staging.sync(&mut Syncs::default()).unwrap();
             open_private(&staging.path(1))
                 .unwrap()
                 .write_all_at(&[byte], part.header.size())
@@ -194,7 +197,8 @@ mod tests {
 
             part.offset = 3;
             part.container = Some("photos".into());
-            let path = Staging::new(root.path()).write(&part).unwrap().unwrap();
+            let path =
+                Staging::new(root.path()).write(&part, &mut Syncs::default()).unwrap().unwrap();
             assert_eq!(File::open(path).and_then(Object::open).is_ok(), byte == b'a');
         }
     }

@@ -1,6 +1,7 @@
 //! Random histories of a leader, and replicas that get them by replays and by copies.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -392,21 +393,45 @@ async fn an_object_whose_staged_file_is_lost_is_damaged_until_it_is_written_agai
     }
 }
 
+/// Makes `machine` believe that a sync of `path` has failed.
+fn fail_sync(machine: &Replica, path: &Path) {
+    let full = Err(std::io::ErrorKind::StorageFull.into());
+    machine.state.lock().data.syncs.check(path, full).unwrap_err();
+}
+
 #[tokio::test]
 async fn after_a_failed_sync_the_log_is_kept_until_a_restart_or_a_new_copy() {
     let folder = tempfile::tempdir().unwrap();
-    let fail = |machine: &Replica, code: rustix::io::Errno| {
-        machine.state.lock().data.failed_to_write("sync", &code.into());
-    };
     let machine = opened(folder.path()).await;
-    fail(&machine, rustix::io::Errno::MFILE);
-    assert_eq!(machine.flush().await.unwrap(), None);
-
-    fail(&machine, rustix::io::Errno::IO);
+    fail_sync(&machine, folder.path());
     for _ in 0..2 {
         assert_eq!(machine.flush().await.unwrap(), Some(0));
     }
+
     assert_eq!(opened(folder.path()).await.flush().await.unwrap(), None);
     machine.clear().await.unwrap();
     assert_eq!(machine.flush().await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn an_object_whose_staged_file_has_lost_a_write_is_published_only_by_a_replay() {
+    let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut group = Group::lead(opened(own.path()).await, Vec::new()).await;
+    let service = Arc::clone(&group.service);
+    group.run(service.create("photos")).await.unwrap();
+    group.run(write(&*service, "a", data(3 * PART))).await.unwrap();
+    let (last, earlier) = group.log.split_last().unwrap();
+
+    let follower = opened(other.path()).await;
+    follower.apply(earlier.to_vec()).await.unwrap();
+    let staged = other.path().join(STAGED);
+    let file = staged.join(&names_in(&staged).unwrap()[0]);
+    fail_sync(&follower, &file);
+    std::fs::File::options().write(true).open(&file).unwrap().write_all_at(&[255], 9999).unwrap();
+    let refused = follower.apply(vec![last.clone()]).await;
+    assert!(matches!(refused, Err(BackendError::Damaged(_))), "{refused:?}");
+
+    opened(other.path()).await.apply(group.log[1..].to_vec()).await.unwrap();
+    let whole = async |root| read(&*containers(root), "a", (0, u64::MAX)).await.unwrap();
+    assert!(whole(other.path()).await == whole(own.path()).await);
 }
