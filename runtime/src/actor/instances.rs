@@ -120,13 +120,16 @@ impl Instances {
         store.set_epoch_deadline(1);
         // A CPU-bound component yields on each tick, so that it blocks neither the other tasks of
         // its thread nor their timers and sockets.
-        store.epoch_deadline_callback(|store| {
-            let state = State::of_ref(store.data())?;
+        store.epoch_deadline_callback(|mut store| {
+            let state = State::of(store.data_mut())?;
             if state.deadline() <= Instant::now() {
                 return Err(state.actor().deadline_error().into());
             }
             if let Some(flood) = state.flood() {
                 return Err(flood.into());
+            }
+            if state.transactions().spares_tick() {
+                return Ok(UpdateDeadline::Continue(1));
             }
             state.preempt();
             Ok(UpdateDeadline::YieldCustom(1, Box::pin(tokio::task::yield_now())))

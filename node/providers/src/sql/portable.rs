@@ -20,6 +20,8 @@ use tokio::runtime::Handle;
 
 thread_local! {
     static CAPTURE: Cell<Capture> = const { Cell::new(Capture::Off) };
+    /// Whether a task on this thread is polling its portable call.
+    static IS_POLLED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// This thread's handling of a portable call that it wakes.
@@ -61,6 +63,11 @@ trait Resume {
     fn resume(self: Arc<Self>);
 }
 
+/// Whether the caller is a portable call on the thread of its task. It is a hint, which a panic may leave set.
+pub(super) fn is_caller_portable() -> bool {
+    IS_POLLED.get()
+}
+
 impl<T> Portable<T> {
     /// Makes `call` portable.
     pub fn new(call: impl Future<Output = T> + Send + 'static) -> Self {
@@ -81,7 +88,9 @@ impl<T: Send + 'static> Future for Portable<T> {
 
         if let State::Pending(call, runtime) = &mut *state {
             let waker = Waker::from(Arc::clone(&self.0));
+            let was_polled = IS_POLLED.replace(true);
             let polled = call.as_mut().poll(&mut Context::from_waker(&waker));
+            IS_POLLED.set(was_polled);
             match polled {
                 Poll::Ready(_) => *state = State::Over,
                 // The call may have moved to another runtime.

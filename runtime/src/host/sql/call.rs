@@ -20,6 +20,8 @@ pub(crate) struct CallTransactions {
     pub(crate) adapters: crate::adapters::sql::CallState,
     /// The newest is last.
     begun: Vec<Begun>,
+    /// Whether the last tick did not preempt the call.
+    was_spared: bool,
 }
 
 enum Begun {
@@ -38,6 +40,21 @@ impl CallTransactions {
     /// Call this before anything that is not a statement on the inbox's database: see [`InboxTransaction::leave`].
     pub(crate) fn leave_inbox(&self) -> Result<(), CallError> {
         self.inbox.as_deref().map_or(Ok(()), InboxTransaction::leave)
+    }
+
+    /// Whether the call goes on at this tick. One that has begun a transaction does at every other one.
+    ///
+    /// A tick has nearly always passed while it waited for the write lock. Yielding then would make all other writers wait for the
+    /// tasks of its thread.
+    pub(crate) fn spares_tick(&mut self) -> bool {
+        let is_open = |begun: &Begun| match begun {
+            Begun::Function(_, open) => open.strong_count() > 0,
+            Begun::Statement(session) => {
+                session.upgrade().is_some_and(|session| session.transaction().is_some())
+            }
+        };
+        self.was_spared = !self.was_spared && self.begun.iter().any(is_open);
+        self.was_spared
     }
 
     /// Rolls back the transactions that statements have begun. A reused instance may keep their connections.

@@ -2,18 +2,22 @@
 //!
 //! A wake-up takes longer than most statements, and all other writers wait meanwhile. So the thread
 //! goes on with a [portable](crate::sql::Portable) caller itself, and after the last step with the next writer. For any other
-//! caller, both ends poll for a moment before they sleep.
+//! caller, both ends poll for a moment before they sleep, as long as that pays.
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use wattle_node_storage::polling::poll_until;
 
-use crate::sql::portable::Woken;
+use crate::sql::portable::{Woken, is_caller_portable};
+
+/// After this many polls in vain, as for a caller on another node, the thread polls only once in so many steps.
+const MAX_MISSES: u32 = 4;
+const RETRY_INTERVAL: u32 = 32;
 
 /// Returns the call that it has woken.
 type Job = Box<dyn FnOnce() -> Option<Woken> + Send>;
@@ -29,6 +33,8 @@ pub(super) struct Handoff {
     slot: Mutex<Slot>,
     /// Mirrors the slot, so that polling does not contend for its lock.
     is_filled: AtomicBool,
+    /// Number of steps since a poll has found one.
+    misses: AtomicU32,
 }
 
 #[derive(Default)]
@@ -43,7 +49,7 @@ enum Slot {
 impl Handoff {
     /// Starts `work` on a blocking thread, which returns its result, and what to release before that is sent. The channel closes
     /// if it panics. With `is_quick`, waits a moment for the result, unless a thread must be woken: that may need this
-    /// processor.
+    /// processor. A portable caller on its task's thread does not wait, since the blocking thread goes on with it.
     pub(super) fn start<T: Send + 'static, R>(
         self: &Arc<Self>,
         work: impl FnOnce() -> (T, R) + Send + 'static,
@@ -64,7 +70,7 @@ impl Handoff {
             Ok(()) => {
                 self.is_filled.store(true, Ordering::Relaxed);
                 drop(slot);
-                poll_until(|| !is_quick || !result.is_empty());
+                poll_until(|| !is_quick || is_caller_portable() || !result.is_empty());
             }
             Err(job) => {
                 drop(slot);
@@ -85,6 +91,10 @@ impl Handoff {
 
     /// The next job, if it comes soon and no other thread is polling for it.
     fn next(&self) -> Option<Job> {
+        let misses = self.misses.fetch_add(1, Ordering::Relaxed);
+        if misses >= MAX_MISSES && !misses.is_multiple_of(RETRY_INTERVAL) {
+            return None;
+        }
         match &mut *self.slot.lock() {
             slot @ Slot::Closed => *slot = Slot::Open,
             Slot::Open | Slot::Filled(_) => return None,
@@ -92,7 +102,7 @@ impl Handoff {
         poll_until(|| self.is_filled.load(Ordering::Relaxed));
         let mut slot = self.slot.lock();
         self.is_filled.store(false, Ordering::Relaxed);
-        slot.close()
+        slot.close().inspect(|_| self.misses.store(0, Ordering::Relaxed))
     }
 }
 
