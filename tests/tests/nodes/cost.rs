@@ -161,7 +161,7 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
     })
     .await;
 
-    // The first period has the start of the stream, in which messages still leave one by one. Each lasts for two batches.
+    // The first period has the start of the stream, in which batches are still small. Each lasts for three of them.
     eventually("a stream of sales shares its batches", 10 * PATIENCE, async || {
         let before = chain.cost();
         let mut ticks = interval(Duration::from_millis(200));
@@ -171,7 +171,7 @@ async fn a_sale_costs_at_most_3_kb_on_the_line_and_48_kib_on_each_till() {
         }
         let line = chain.cost_since(before)[0] / STREAM;
         println!("a sale in a stream: {line} bytes on the line");
-        holds(line <= 1100, line)
+        holds(line <= 320, line)
     })
     .await;
 
