@@ -30,6 +30,22 @@ pub enum SqlOperation {
     Commit(u64),
     /// Rolls back the transaction.
     RollBack(u64),
+    /// Runs statements in the transaction, and commits it unless one fails. It counts as `execute`, and needs Wattle 0.4.
+    CommitWith(u64, Vec<SqlStatement>),
+}
+
+impl SqlOperation {
+    /// The maximum number of statements of [`Self::CommitWith`].
+    pub const MAX_STATEMENTS: usize = 8;
+
+    /// Its statements.
+    pub fn statements(&self) -> &[SqlStatement] {
+        match self {
+            Self::Run(statement) | Self::RunIn(_, statement) => std::slice::from_ref(statement),
+            Self::CommitWith(_, statements) => statements,
+            Self::Begin | Self::Commit(_) | Self::RollBack(_) => &[],
+        }
+    }
 }
 
 /// One statement.
@@ -201,6 +217,11 @@ impl SqlStatement {
         self.text.starts_with(Self::RECOVERABLE)
     }
 
+    /// Its text without the mark of [`Self::recoverable`].
+    pub fn unmarked_text(&self) -> &str {
+        self.text.strip_prefix(Self::RECOVERABLE).unwrap_or(&self.text)
+    }
+
     /// Removes the mark of [`Self::recoverable`], and returns whether the statement had it.
     pub fn take_recoverable(&mut self) -> bool {
         let is_marked = self.is_recoverable();
@@ -271,10 +292,14 @@ impl SqlRequest {
     /// the latter trusts no caller.
     pub fn check(&self) -> Result<(), SqlError> {
         Self::check_name(&self.database)?;
-        match &self.operation {
-            SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) => statement.check(),
-            SqlOperation::Begin | SqlOperation::Commit(_) | SqlOperation::RollBack(_) => Ok(()),
+        let statements = self.operation.statements();
+        if statements.len() > SqlOperation::MAX_STATEMENTS {
+            let most = SqlOperation::MAX_STATEMENTS;
+            return Err(SqlError::too_large(format!(
+                "a commit can have at most {most} statements"
+            )));
         }
+        statements.iter().try_for_each(SqlStatement::check)
     }
 
     /// Checks that `name` is a valid database name.
@@ -298,6 +323,7 @@ impl SqlRequest {
             SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) => {
                 if statement.returns_rows { "query" } else { "execute" }
             }
+            SqlOperation::CommitWith(..) => "execute",
             SqlOperation::Begin => "begin",
             SqlOperation::Commit(_) => "commit",
             SqlOperation::RollBack(_) => Self::ROLL_BACK,
@@ -306,10 +332,7 @@ impl SqlRequest {
 
     /// The size of the text and the parameters, in bytes.
     pub fn size(&self) -> usize {
-        match &self.operation {
-            SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) => statement.size(),
-            SqlOperation::Begin | SqlOperation::Commit(_) | SqlOperation::RollBack(_) => 0,
-        }
+        self.operation.statements().iter().map(SqlStatement::size).sum()
     }
 }
 
@@ -341,6 +364,21 @@ mod tests {
             assert_eq!(error.kind, kind, "{error}");
             assert!(error.why.contains(part), "{error}");
         }
+    }
+
+    #[test]
+    fn a_commit_with_statements_has_their_limits_their_size_and_fixed_bytes() {
+        let request = |texts: &[&str]| {
+            let statements = texts.iter().map(|text| SqlStatement::change(text, Vec::new()));
+            let operation = SqlOperation::CommitWith(7, statements.collect());
+            SqlRequest { database: "d".into(), operation }
+        };
+        let two = request(&["a", "bc"]);
+        assert_eq!((two.check(), two.size(), two.function()), (Ok(()), 3, "execute"));
+        assert_eq!(hex::encode(wire::encode(&two).unwrap()), "0164050702016100000262630000");
+
+        assert_eq!(request(&["a", " "]).check().unwrap_err().kind, SqlErrorKind::Syntax);
+        assert_eq!(request(&["a"; 9]).check().unwrap_err().kind, SqlErrorKind::TooLarge);
     }
 
     #[test]

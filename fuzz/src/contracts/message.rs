@@ -156,7 +156,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     for operation in [
         SqlOperation::Run(statement.clone()),
         SqlOperation::Begin,
-        SqlOperation::RunIn(7, statement),
+        SqlOperation::RunIn(7, statement.clone()),
+        SqlOperation::CommitWith(7, vec![statement]),
         SqlOperation::Commit(7),
     ] {
         seed(9, wire::encode(&SqlRequest { database: "default".into(), operation }));

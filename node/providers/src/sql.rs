@@ -245,6 +245,19 @@ pub trait Transaction: Send {
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>>;
 }
 
+/// Runs `statements` in `transaction`, and returns it. The first error rolls it back instead.
+pub async fn run_all(
+    mut transaction: Box<dyn Transaction>,
+    statements: Vec<SqlStatement>,
+) -> Result<Box<dyn Transaction>, SqlError> {
+    for statement in statements {
+        if let SqlReply::Failed(error) = transaction.run(statement).await? {
+            return Err(error);
+        }
+    }
+    Ok(transaction)
+}
+
 impl From<SqlError> for BackendError {
     fn from(error: SqlError) -> Self {
         let variant: Variant = match error.kind {

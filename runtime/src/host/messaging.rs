@@ -88,13 +88,10 @@ impl State {
                     let Some(transaction) = open.get(transaction) else {
                         return Err(PublishError::Other("internal: an unknown transaction".into()));
                     };
-                    for statement in statements {
-                        if let Err(error) = transaction.run(&context, statement).await {
-                            context.note_sql(&error);
-                            let why =
-                                format!("failed to add the message to the transaction: {error}");
-                            return Err(PublishError::Other(why));
-                        }
+                    if let Err(error) = transaction.stage(&context, statements).await {
+                        context.note_sql(&error);
+                        let why = format!("failed to add the message to the transaction: {error}");
+                        return Err(PublishError::Other(why));
                     }
                     id
                 }

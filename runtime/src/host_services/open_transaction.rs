@@ -1,6 +1,7 @@
 //! A transaction at the calling end, where a request may fail before the serving node has seen it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
 use tokio::time::timeout_at;
@@ -19,6 +20,11 @@ pub trait TransactionRoute: Send + Sync + 'static {
 
     /// Sends `operation` without waiting for its reply.
     fn tell(&self, operation: SqlOperation);
+
+    /// Whether [`SqlOperation::CommitWith`] can be sent, and saves round trips while the write lock is held.
+    fn commits_with_statements(&self) -> bool {
+        false
+    }
 }
 
 /// A transaction that a component has open.
@@ -33,6 +39,10 @@ pub struct OpenTransaction<R: TransactionRoute> {
     has_failed: AtomicBool,
     /// Whether the serving node has confirmed the end.
     has_ended: AtomicBool,
+    /// The statements that go before the next step. Each stays until it has succeeded, so no commit can leave it out.
+    staged: Mutex<Vec<SqlStatement>>,
+    /// Whether the end is on its way, so that a statement staged now would miss it. It changes under the lock of `staged`.
+    is_ending: AtomicBool,
 }
 
 impl<R: TransactionRoute> OpenTransaction<R> {
@@ -50,7 +60,50 @@ impl<R: TransactionRoute> OpenTransaction<R> {
             is_ahead: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
+            staged: Mutex::default(),
+            is_ending: AtomicBool::new(false),
         }
+    }
+
+    /// Runs the staged statements, after all that a statement must wait for.
+    async fn catch_up(&self, context: &CallContext) -> Result<(), SqlError> {
+        if self.has_failed.load(Ordering::Relaxed) {
+            return Err(SqlError::transaction_over());
+        }
+        if let Some(seen) = &self.seen
+            && !self.is_ahead.load(Ordering::Relaxed)
+        {
+            // Boxed, to keep the future of other statements small.
+            Box::pin(self.wait_for(seen, context)).await?;
+        }
+
+        while let Some(statement) = self.first_staged() {
+            Box::pin(self.send(context, statement.clone())).await?;
+            self.staged().retain(|staged| *staged != statement);
+        }
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        context: &CallContext,
+        statement: SqlStatement,
+    ) -> Result<SqlReply, SqlError> {
+        let is_recoverable = statement.is_recoverable();
+        let reply = self.route.ask(context, SqlOperation::RunIn(self.id, statement)).await;
+        // The serving node knows nothing of a statement that was refused or lost on the way, and would commit the others.
+        if reply.is_err() && !is_recoverable {
+            self.fail();
+        }
+        reply
+    }
+
+    fn first_staged(&self) -> Option<SqlStatement> {
+        self.staged().first().cloned()
+    }
+
+    fn staged(&self) -> MutexGuard<'_, Vec<SqlStatement>> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until the `seen` commits are durable, and otherwise rolls back.
@@ -87,23 +140,30 @@ impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
         Box::pin(async move {
-            if self.has_failed.load(Ordering::Relaxed) {
-                return Err(SqlError::transaction_over());
-            }
-            if let Some(seen) = &self.seen
-                && !self.is_ahead.load(Ordering::Relaxed)
-            {
-                // Boxed, to keep the future of other statements small.
-                Box::pin(self.wait_for(seen, context)).await?;
-            }
+            self.catch_up(context).await?;
+            self.send(context, statement).await
+        })
+    }
 
-            let is_recoverable = statement.is_recoverable();
-            let reply = self.route.ask(context, SqlOperation::RunIn(self.id, statement)).await;
-            // The serving node knows nothing of a statement that was refused or lost on the way, and would commit the others.
-            if reply.is_err() && !is_recoverable {
-                self.fail();
+    fn stage<'a>(
+        &'a self,
+        context: &'a CallContext,
+        statements: Vec<SqlStatement>,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            self.catch_up(context).await?;
+            if self.route.commits_with_statements() {
+                let mut staged = self.staged();
+                if self.is_ending.load(Ordering::Relaxed) {
+                    return Err(SqlError::transaction_over());
+                }
+                staged.extend(statements);
+                return Ok(());
             }
-            reply
+            for statement in statements {
+                self.send(context, statement).await?;
+            }
+            Ok(())
         })
     }
 
@@ -116,8 +176,17 @@ impl<R: TransactionRoute> SqlTransaction for OpenTransaction<R> {
             if commit && self.has_failed.load(Ordering::Relaxed) {
                 return Err(SqlError::transaction_over());
             }
-            let end = if commit { SqlOperation::Commit } else { SqlOperation::RollBack };
-            let ended = self.route.ask(context, end(self.id)).await;
+            let staged = {
+                let staged = self.staged();
+                self.is_ending.store(true, Ordering::Relaxed);
+                staged.clone()
+            };
+            let operation = match (commit, staged.is_empty()) {
+                (true, true) => SqlOperation::Commit(self.id),
+                (true, false) => SqlOperation::CommitWith(self.id, staged),
+                (false, _) => SqlOperation::RollBack(self.id),
+            };
+            let ended = self.route.ask(context, operation).await;
             match ended {
                 Ok(_) => self.has_ended.store(true, Ordering::Relaxed),
                 Err(_) => self.fail(),
@@ -141,7 +210,7 @@ impl<R: TransactionRoute> Drop for OpenTransaction<R> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
     use std::time::Duration;
 
     use futures::FutureExt as _;
@@ -156,6 +225,7 @@ mod tests {
     #[derive(Default)]
     struct Line {
         is_cut: AtomicBool,
+        is_far: bool,
         arrived: Mutex<Vec<&'static str>>,
     }
 
@@ -164,8 +234,11 @@ mod tests {
             if self.is_cut.load(Ordering::Relaxed) {
                 return Err(SqlError::new(SqlErrorKind::Busy, "overloaded"));
             }
-            let request = SqlRequest { database: "default".into(), operation };
-            self.arrived.lock().unwrap().push(request.function());
+            let function = match operation {
+                SqlOperation::CommitWith(..) => "commit with statements",
+                operation => SqlRequest { database: "default".into(), operation }.function(),
+            };
+            self.arrived.lock().unwrap().push(function);
             Ok(SqlReply::Done)
         }
     }
@@ -177,6 +250,10 @@ mod tests {
 
         fn tell(&self, operation: SqlOperation) {
             _ = self.carry(operation);
+        }
+
+        fn commits_with_statements(&self) -> bool {
+            self.is_far
         }
     }
 
@@ -221,6 +298,55 @@ mod tests {
     async fn a_commit_that_does_not_arrive_is_followed_by_a_rollback() {
         let seen = commit_after(insert(), [false, true]).await;
         assert_eq!(seen, (Err(SqlErrorKind::Busy), vec!["execute", "roll-back"]));
+    }
+
+    /// A transaction with a staged statement.
+    async fn with_staged(is_far: bool) -> (OpenTransaction<Arc<Line>>, Arc<Line>, CallContext) {
+        let line = Arc::new(Line { is_far, ..Line::default() });
+        let context = CallContext::new(Source::Operator, Instant::now());
+        let transaction = OpenTransaction::new(Arc::clone(&line), 7);
+        transaction.stage(&context, vec![insert()]).await.unwrap();
+        (transaction, line, context)
+    }
+
+    #[tokio::test]
+    async fn a_staged_statement_travels_with_the_commit_or_before_the_next_statement() {
+        for (is_far, has_next, commit, expected) in [
+            (true, false, true, ["commit with statements"].as_slice()),
+            (true, false, false, &["roll-back"]),
+            (true, true, true, &["execute", "query", "commit"]),
+            (false, false, true, &["execute", "commit"]),
+        ] {
+            let (transaction, line, context) = with_staged(is_far).await;
+            if has_next {
+                let query = SqlStatement { returns_rows: true, ..insert() };
+                transaction.run(&context, query).await.unwrap();
+            }
+            transaction.end(&context, commit).await.unwrap();
+            assert_eq!(*line.arrived.lock().unwrap(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_can_be_staged_after_the_end() {
+        for commit in [true, false] {
+            let (transaction, _, context) = with_staged(true).await;
+            transaction.run(&context, insert()).await.unwrap();
+            transaction.end(&context, commit).await.unwrap();
+            let error = transaction.stage(&context, vec![insert()]).await.unwrap_err();
+            assert_eq!(error.kind, SqlErrorKind::RolledBack);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_staged_statement_that_is_lost_forbids_the_commit_even_before_a_recoverable_one() {
+        let (transaction, line, context) = with_staged(true).await;
+        line.is_cut.store(true, Ordering::Relaxed);
+        transaction.run(&context, insert().recoverable()).await.unwrap_err();
+
+        line.is_cut.store(false, Ordering::Relaxed);
+        let error = transaction.end(&context, true).await.unwrap_err();
+        assert_eq!(error.kind, SqlErrorKind::RolledBack);
     }
 
     /// A transaction behind commits that are durable when the sender sends, and lost when it is dropped.

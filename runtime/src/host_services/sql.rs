@@ -40,6 +40,22 @@ pub trait SqlTransaction: Send + Sync + 'static {
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>>;
 
+    /// Runs the host's own `statements`, whose results nobody needs. They may wait for the next step, which then gets their error.
+    ///
+    /// A cancelled step may repeat one, which must then change nothing, or fail.
+    fn stage<'a>(
+        &'a self,
+        context: &'a CallContext,
+        statements: Vec<SqlStatement>,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            for statement in statements {
+                self.run(context, statement).await?;
+            }
+            Ok(())
+        })
+    }
+
     /// Commits the transaction if `commit` is set, and otherwise rolls it back.
     fn end<'a>(
         &'a self,

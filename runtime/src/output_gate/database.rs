@@ -59,6 +59,14 @@ impl SqlTransaction for GatedTransaction {
         after(self.gate.wait_except(self.own.as_ref()), || self.inner.run(context, statement))
     }
 
+    fn stage<'a>(
+        &'a self,
+        context: &'a CallContext,
+        statements: Vec<SqlStatement>,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        after(self.gate.wait_except(self.own.as_ref()), || self.inner.stage(context, statements))
+    }
+
     fn end<'a>(
         &'a self,
         context: &'a CallContext,

@@ -178,6 +178,50 @@ async fn a_transaction_from_statements_has_the_outbox_and_the_inbox_and_ends_wit
     assert_eq!(sql(&node, "books", BOOKED).await, "COMMIT re:COMMIT");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_shares_its_transactions_fate_and_leaves_the_last_row_id_alone_on_any_node() {
+    const ROWS: &str = "SELECT group_concat(id || ':' || changed, ' ') FROM receipts";
+    const FIRST: &str = "DELETE FROM receipts; INSERT INTO receipts VALUES (40, 0), (41, 0)";
+    const NEXT: &str = "INSERT INTO receipts VALUES (last_insert_rowid() + 1, changes())";
+    let mesh = TestMesh::new().await;
+    let [shop, other] = Up::start_all([mesh.node("shop"), mesh.node("other")]).await;
+    meet(&[&shop, &other], PATIENCE).await;
+    let publish = |what: &str| format!("publish sales.a {}", book(what));
+
+    for (name, till) in [("shop", &shop), ("other", &other)] {
+        let manifest = ManifestText::new(MANIFEST)
+            .on("component.till", name)
+            .on("provider.shop", "shop")
+            .on("component.office", "shop")
+            .on("provider.books", "shop");
+        till.run(&manifest.write(&mesh, "chain.toml").await, "chain/till", till).await;
+        sql(&shop, "books", "CREATE TABLE IF NOT EXISTS booked (what text, id text)").await;
+        let receipts = "CREATE TABLE IF NOT EXISTS receipts (id integer PRIMARY KEY, changed int)";
+        sql(&shop, "shop", receipts).await;
+
+        for (begin, roll_back, commit) in
+            [("begin", "roll-back", "commit"), ("BEGIN", "ROLLBACK", "COMMIT")]
+        {
+            sql(&shop, "books", "DELETE FROM booked").await;
+            let [lost, a, b] = ["lost", "a", "b"].map(publish);
+            run(till, &format!("{begin}; {lost}; {roll_back}")).await;
+            run(till, &format!("{begin}; {FIRST}; {a}; {NEXT}; {b}; {commit}; {NEXT}")).await;
+            assert_eq!(sql(&shop, "shop", ROWS).await, "40:0 41:0 42:2 43:1", "{name}, {begin}");
+            becomes(&shop, "books", BOOKED, "a b").await;
+            becomes(&shop, "shop", WAITING, "0").await;
+        }
+
+        // A message that can't be stored takes the rest of the transaction with it.
+        let refuse = "CREATE TRIGGER refuse BEFORE INSERT ON wattle_outbox \
+                      BEGIN SELECT raise(ABORT, 'no room'); END";
+        sql(&shop, "shop", refuse).await;
+        let result = run(till, &format!("begin; {FIRST}; {}; commit", publish("lost"))).await;
+        assert!(result.starts_with("err(") && result.contains("no room"), "{name}: {result}");
+        assert_eq!(sql(&shop, "shop", ROWS).await, "40:0 41:0 42:2 43:1");
+        sql(&shop, "shop", "DROP TRIGGER refuse").await;
+    }
+}
+
 #[tokio::test]
 async fn the_messages_in_a_removed_outbox_are_named_before_it_is_deleted() {
     let mesh = TestMesh::new().await;

@@ -41,10 +41,11 @@ const CREATE_INDEX: &str =
     "CREATE INDEX IF NOT EXISTS wattle_outbox_later_due ON wattle_outbox_later (due)";
 
 /// A delay (`$2`) counts from the clock of the serving node, which also decides when the message is due.
-const SCHEDULE: &str = "INSERT INTO wattle_outbox_later \
+pub(super) const SCHEDULE: &str = "INSERT INTO wattle_outbox_later \
      (due, provider, key, site, subject, body, writer, sequence) VALUES \
      (coalesce($1, CAST(round(unixepoch('subsec') * 1000) AS integer) + $2), $3, $4, $5, $6, $7, $8, $9)";
-const CANCEL: &str = "DELETE FROM wattle_outbox_later WHERE key = $1 AND provider NOT IN";
+pub(super) const CANCEL: &str =
+    "DELETE FROM wattle_outbox_later WHERE key = $1 AND provider NOT IN";
 
 const EARLIEST: &str = "SELECT min(due) FROM wattle_outbox_later";
 const LIST_DUE: &str =

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId, Subject};
 use wattle_contracts::message::{IdOwner, MessageId, OutboxTag, Published};
-use wattle_contracts::provider::{SqlStatement, SqlValue};
+use wattle_contracts::provider::{SqlOperation, SqlStatement, SqlValue};
 
 use super::PublishedFrom;
+use super::later::{CANCEL, SCHEDULE};
 use crate::desired_state::DesiredState;
 use crate::links::Import;
 
@@ -103,6 +104,14 @@ impl OutboxWriter {
         let table = format!("{} {store} {database}", self.nonce);
         Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect()
     }
+}
+
+/// Whether `operation` is the node's own statement that adds or cancels a message in a component's transaction. That must not
+/// change the component's `last_insert_rowid()` or `changes()`.
+pub fn writes_outbox(operation: &SqlOperation) -> bool {
+    let SqlOperation::RunIn(_, statement) = operation else { return false };
+    let text = statement.unmarked_text();
+    text == INSERT || text == SCHEDULE || text.starts_with(CANCEL)
 }
 
 /// The end of the names of this node's writers in `store`: `@STORE@SITE` in a hardened mesh, which gives their ids an

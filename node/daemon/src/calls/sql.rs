@@ -10,10 +10,11 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest, SqlSessionCounters,
 };
-use wattle_contracts::record::{AccessRequest, ProviderKind};
+use wattle_contracts::record::{AccessRequest, Grant, ProviderKind};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::outbox::writes_outbox;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
@@ -105,6 +106,18 @@ impl DatabaseLink for LinkedDatabase {
         end_span(span, &reply);
         reply
     }
+
+    fn commits_with_statements(&self, node: NodeId) -> bool {
+        let Some(router) = self.router.upgrade() else { return false };
+        if node == router.state.id() || !router.state.reads_0_4(node) {
+            return false;
+        }
+        // A restricted link checks each statement by itself, and its refusal belongs to the call that has caused it.
+        let desired = router.state.desired();
+        desired
+            .links_between(&self.source, &CONTRACT, &self.provider, router.state.now())
+            .any(|(_, link)| link.options.grant == Grant::default())
+    }
 }
 
 impl LinkedDatabase {
@@ -160,7 +173,9 @@ impl LinkedDatabase {
             if at.is_some() { (route, None) } else { router.enter(provider, route).await? };
 
         let is_embedded = matches!(desired.target(provider), Ok(Target::Provider(spec)) if spec.kind.is_stateful());
-        let is_counted = is_embedded && self.counters.attach(&mut request.operation);
+        let is_counted = is_embedded
+            && !writes_outbox(&request.operation)
+            && self.counters.attach(&mut request.operation);
         let LinkReply { reply, seen } = match route {
             Route::Local(server) => {
                 let caller = (router.state.id(), &self.source);
@@ -287,7 +302,7 @@ impl CallRouter {
 
         let databases =
             ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
-        let is_commit = matches!(request.operation, Op::Commit(_));
+        let is_commit = matches!(request.operation, Op::Commit(_) | Op::CommitWith(..));
         let _watch = is_commit.then(|| self.providers.watch_commit(provider));
         let _scheduled = self.providers.watch_schedule(provider, &request);
         databases.execute(caller, (provider, server), request, until).await
@@ -328,7 +343,7 @@ impl CallRouter {
                     Op::Run(_) | Op::Begin => {
                         self.providers.enter_served_store(provider, &server).await?
                     }
-                    Op::RunIn(..) | Op::Commit(_) | Op::RollBack(_) => None,
+                    Op::RunIn(..) | Op::Commit(_) | Op::CommitWith(..) | Op::RollBack(_) => None,
                 };
                 let caller = (authorized.origin, component);
                 self.execute_sql(&authorized.desired, caller, (provider, server), request, until)

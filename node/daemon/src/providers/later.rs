@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::outbox::{LaterQueue, LaterStep, log_stores};
@@ -96,11 +96,9 @@ impl ProviderHost {
         store: &'a ComponentId,
         request: &SqlRequest,
     ) -> Option<ScheduleWatch<'a>> {
-        let (SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement)) = &request.operation
-        else {
-            return None;
-        };
-        let due = LaterQueue::due_of(statement, WallClock::default().now())?;
+        let now = WallClock::default().now();
+        let statements = request.operation.statements().iter();
+        let due = statements.filter_map(|statement| LaterQueue::due_of(statement, now)).min()?;
         Some(ScheduleWatch { providers: self, store, database: request.database.clone(), due })
     }
 

@@ -31,6 +31,9 @@ pub trait DatabaseLink: Clone + Send + Sync + 'static {
         operation: Op,
         at: Option<NodeId>,
     ) -> impl Future<Output = Result<LinkReply, SqlError>> + Send;
+
+    /// See [`TransactionRoute::commits_with_statements`]. The transaction is open on `node`.
+    fn commits_with_statements(&self, node: NodeId) -> bool;
 }
 
 /// The response to an operation.
@@ -92,6 +95,10 @@ impl<L: DatabaseLink> TransactionRoute for Pinned<L> {
         operation: Op,
     ) -> impl Future<Output = Result<SqlReply, SqlError>> + Send {
         self.database.ask(context, operation, Some(self.node)).map_ok(|asked| asked.reply)
+    }
+
+    fn commits_with_statements(&self) -> bool {
+        self.database.commits_with_statements(self.node)
     }
 
     fn tell(&self, operation: Op) {

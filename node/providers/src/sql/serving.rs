@@ -55,6 +55,9 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
                 }
                 Op::RunIn(id, statement) => transactions.run(id, &owner, statement).await,
                 Op::Commit(id) => transactions.end(id, &owner, true).await.map(|()| SqlReply::Done),
+                Op::CommitWith(id, statements) => {
+                    transactions.commit_with(id, &owner, statements).await.map(|()| SqlReply::Done)
+                }
                 Op::RollBack(id) => Ok(roll_back(transactions, &owner, id, until).await),
             }
         };

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -12,10 +13,13 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_runtime::PendingCommits;
 
-use super::Transaction;
+use super::{Portable, Transaction, run_all};
 
 /// Maximum number of open transactions on a node.
 const MAX_OPEN: usize = 10_000;
+
+/// The least time between two searches for transactions whose deadline has passed.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The component that began a transaction, and its database. No other caller can use the transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,21 +38,24 @@ pub struct Owner {
 #[derive(Default)]
 pub struct Transactions(Arc<Mutex<Table>>);
 
-type Table = HashMap<u64, Open>;
+#[derive(Default)]
+struct Table {
+    open: HashMap<u64, Open>,
+    /// The task that ends late transactions, and its time. A task for each would wake a thread twice while the write lock is held.
+    sweep: Option<(AbortHandle, Instant)>,
+}
 
 struct Open {
     owner: Owner,
     until: Instant,
     /// `None` while a statement runs, so that cancelling the statement drops the transaction.
     transaction: Option<Box<dyn Transaction>>,
-    timer: AbortHandle,
     /// Interrupts the running statement, which would otherwise keep the locks of an ended transaction.
     ended: CancellationToken,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.timer.abort();
         self.ended.cancel();
     }
 }
@@ -62,22 +69,22 @@ impl Transactions {
         until: Instant,
     ) -> Result<u64, SqlError> {
         let mut table = self.0.lock();
-        if table.len() >= MAX_OPEN {
+        if table.open.len() >= MAX_OPEN {
             let why = format!("{MAX_OPEN} transactions are open on this node: try again");
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         }
         // The id is random, so that other components can't guess it.
         let id = rand::random();
-        let timer = tokio::spawn(end_in_time(Arc::downgrade(&self.0), id, until)).abort_handle();
         let ended = CancellationToken::new();
-        table.insert(id, Open { owner, until, transaction: Some(transaction), timer, ended });
+        table.open.insert(id, Open { owner, until, transaction: Some(transaction), ended });
+        table.sweep_by(until, &self.0);
         Ok(id)
     }
 
     /// Lets the transaction [run ahead](Transaction::run_ahead), if `reply` says that it has begun on this node.
     pub fn run_ahead(&self, reply: &SqlReply) -> Option<PendingCommits> {
         let SqlReply::Begun { transaction: id, .. } = reply else { return None };
-        self.0.lock().get_mut(id)?.transaction.as_mut()?.run_ahead()
+        self.0.lock().open.get_mut(id)?.transaction.as_mut()?.run_ahead()
     }
 
     /// Runs a statement in the transaction `id` of `owner`. An error ends it, unless the statement is
@@ -90,7 +97,7 @@ impl Transactions {
     ) -> Result<SqlReply, SqlError> {
         let (mut transaction, until, ended) = {
             let mut table = self.0.lock();
-            let open = table.get_mut(&id).filter(|open| open.owner == *owner);
+            let open = table.open.get_mut(&id).filter(|open| open.owner == *owner);
             let found = open
                 .and_then(|open| Some((open.transaction.take()?, open.until, open.ended.clone())));
             found.ok_or_else(SqlError::transaction_over)?
@@ -99,10 +106,10 @@ impl Transactions {
         let reply =
             ran.ok().flatten().unwrap_or_else(|| Err(SqlError::transaction_over())).inspect_err(
                 |_| {
-                    self.0.lock().remove(&id);
+                    self.0.lock().open.remove(&id);
                 },
             )?;
-        match self.0.lock().get_mut(&id) {
+        match self.0.lock().open.get_mut(&id) {
             Some(open) => open.transaction = Some(transaction),
             // It has just been rolled back.
             None => return Err(SqlError::transaction_over()),
@@ -112,42 +119,80 @@ impl Transactions {
 
     /// Ends the transaction `id` of `owner`.
     pub async fn end(&self, id: u64, owner: &Owner, commit: bool) -> Result<(), SqlError> {
-        let open = {
-            let mut table = self.0.lock();
-            if table.get(&id).is_some_and(|open| open.owner == *owner) {
-                table.remove(&id)
-            } else {
-                None
-            }
-        };
-        match open.and_then(|mut open| open.transaction.take()) {
-            Some(transaction) => transaction.end(commit).await,
+        match self.take(id, owner) {
+            Some((transaction, _)) => transaction.end(commit).await,
             None if commit => Err(SqlError::transaction_over()),
             None => Ok(()),
         }
     }
 
+    /// Runs `statements` in the transaction `id` of `owner`, and commits it. The database's thread goes from one to the next.
+    pub async fn commit_with(
+        &self,
+        id: u64,
+        owner: &Owner,
+        statements: Vec<SqlStatement>,
+    ) -> Result<(), SqlError> {
+        let (transaction, until) = self.take(id, owner).ok_or_else(SqlError::transaction_over)?;
+        Portable::new(async move {
+            let ran = timeout_at(until, run_all(transaction, statements)).await;
+            ran.map_err(|_| SqlError::transaction_over())??.end(true).await
+        })
+        .await
+    }
+
+    /// Removes the transaction `id` of `owner`. Returns it with its deadline, unless a statement is running in it.
+    fn take(&self, id: u64, owner: &Owner) -> Option<(Box<dyn Transaction>, Instant)> {
+        let mut table = self.0.lock();
+        table.open.get(&id).filter(|open| open.owner == *owner)?;
+        let mut open = table.open.remove(&id)?;
+        drop(table);
+        Some((open.transaction.take()?, open.until))
+    }
+
     /// Rolls back the transactions of components on nodes that are gone, since their locks block other callers.
     /// Returns the owner of each.
     pub fn end_all_of(&self, is_gone: impl Fn(NodeId) -> bool) -> Vec<Owner> {
-        let ended: Vec<_> = self.0.lock().extract_if(|_, open| is_gone(open.owner.node)).collect();
+        let ended: Vec<_> =
+            self.0.lock().open.extract_if(|_, open| is_gone(open.owner.node)).collect();
         // Not dropped under the lock: that may wait for the database.
         ended.into_iter().map(|(_, open)| open.owner.clone()).collect()
     }
 }
 
-async fn end_in_time(table: Weak<Mutex<Table>>, id: u64, until: Instant) {
-    sleep_until(until).await;
-    let Some(table) = table.upgrade() else { return };
-    let open = table.lock().remove(&id);
-    // Not under the lock: it may wait for the database.
-    drop(open);
+impl Table {
+    /// Makes sure of a sweep at `time` or earlier. `shared` holds this table.
+    fn sweep_by(&mut self, time: Instant, shared: &Arc<Mutex<Self>>) {
+        if self.sweep.as_ref().is_some_and(|(task, at)| *at <= time && !task.is_finished()) {
+            return;
+        }
+        let task = tokio::spawn(sweep(Arc::downgrade(shared), time)).abort_handle();
+        if let Some((later, _)) = self.sweep.replace((task, time)) {
+            later.abort();
+        }
+    }
+}
+
+/// Rolls back the transactions whose deadline has passed at `time`, and plans the next sweep.
+async fn sweep(table: Weak<Mutex<Table>>, time: Instant) {
+    sleep_until(time).await;
+    let Some(shared) = table.upgrade() else { return };
+    let mut table = shared.lock();
+    let now = Instant::now();
+    let late: Vec<_> = table.open.extract_if(|_, open| open.until <= now).collect();
+
+    table.sweep = None;
+    if let Some(next) = table.open.values().map(|open| open.until).min() {
+        table.sweep_by(next.max(now + SWEEP_INTERVAL), &shared);
+    }
+    // Not under the lock: a rollback may wait for the database.
+    drop(table);
+    drop(late);
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::Duration;
 
     use futures::future::BoxFuture;
 
@@ -272,6 +317,38 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_commit_with_statements_happens_only_for_its_owner_and_if_all_succeed() {
+        let tested = Tested::new();
+        let commit = async |id, node, last| {
+            let statements = vec![statement("one"), statement(last)];
+            tested.all.commit_with(id, &owner(node), statements).await.map_err(|error| error.kind)
+        };
+        let id = tested.begin();
+        assert_eq!(commit(id, 2, "two").await, Err(SqlErrorKind::RolledBack));
+        assert_eq!(commit(id, 1, "fail").await, Err(SqlErrorKind::Constraint));
+        assert_eq!(commit(id, 1, "two").await, Err(SqlErrorKind::RolledBack));
+        assert_eq!(commit(tested.begin(), 1, "hang").await, Err(SqlErrorKind::RolledBack));
+        assert_eq!(tested.counts(), [0, 2]);
+
+        assert_eq!(commit(tested.begin(), 1, "two").await, Ok(()));
+        assert_eq!(tested.counts(), [1, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_transaction_is_rolled_back_at_its_own_deadline_in_any_order() {
+        let tested = Tested::new();
+        let start = Instant::now();
+        for seconds in [2, 3, 1] {
+            let transaction = Box::new(Counted(Arc::clone(&tested.counts)));
+            tested.all.insert(owner(1), transaction, start + Duration::from_secs(seconds)).unwrap();
+        }
+        for (millis, dropped) in [(990, 0), (1010, 1), (1990, 1), (2010, 2), (3010, 3)] {
+            sleep_until(start + Duration::from_millis(millis)).await;
+            assert_eq!(tested.counts(), [0, dropped], "after {millis} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn an_abandoned_or_cancelled_transaction_is_rolled_back() {
         let tested = Tested::new();
         tested.begin();
@@ -287,6 +364,6 @@ mod tests {
         let id = tested.begin();
         assert_eq!(tested.run(id, "hang").await, Err(SqlErrorKind::RolledBack));
         assert_eq!(tested.counts(), [0, 3]);
-        assert!(tested.all.0.lock().len() <= 1);
+        assert!(tested.all.0.lock().open.len() <= 1);
     }
 }

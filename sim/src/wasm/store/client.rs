@@ -11,6 +11,7 @@ use wattle_contracts::provider::{
     SqlError, SqlOperation, SqlReply, SqlRequest, SqlSessionCounters, SqlStatement,
 };
 use wattle_contracts::wire;
+use wattle_mesh_core::outbox::writes_outbox;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, KeyValue, KeyValueError, OpenTransaction, SqlDatabase,
     SqlTransaction, TransactionRoute,
@@ -165,7 +166,8 @@ impl DatabaseClient {
     async fn call(&self, operation: SqlOperation) -> Result<SqlReply, SqlError> {
         let mut request = SqlRequest { database: self.name.clone(), operation };
         request.check()?;
-        let is_counted = self.counters.attach(&mut request.operation);
+        let is_counted =
+            !writes_outbox(&request.operation) && self.counters.attach(&mut request.operation);
         let reply = self.client.call(StoreRequest::Sql(request), Vec::new()).await;
         match reply.map_err(SqlError::of_call)?.0 {
             StoreReply::Sql(SqlReply::Failed(error)) => Err(error),

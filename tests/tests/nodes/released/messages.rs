@@ -121,3 +121,26 @@ async fn waiting_messages_are_delivered_once_through_a_trial_its_rollback_and_an
     sell(&shop, 6).await;
     all_is_booked(&shop, &office, 6).await;
 }
+
+#[tokio::test]
+async fn a_transaction_publishes_between_versions_whichever_has_the_database() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "a_transaction_publishes_between_versions_whichever_has_the_database";
+    let Some(old) = V0_3.binary(test, folder.path()) else { return };
+    for (shop_program, till_program) in [(&old, &paths::wattle()), (&paths::wattle(), &old)] {
+        let mesh = TestMesh::new().await;
+        let node = |name: &str, program| mesh.node(name).program(program).args(["--name", name]);
+        let [shop, office] =
+            Up::start_all([node("shop", shop_program), node("office", till_program)]).await;
+        meet(&[&shop, &office], PATIENCE).await;
+        let till = "[component.till]\nwasm = \"clerk.wasm\"\non = { name = \"shop\" }";
+        let manifest = ManifestText::new(MANIFEST).with(till, &till.replace("shop", "office"));
+        shop.run(&manifest.write(&mesh, "chain.toml").await, "chain/till", &office).await;
+        for store in ["chain/books", "chain/prints"] {
+            shop.verb(["sql", store, "CREATE TABLE sales (sale)"]).await.ok();
+        }
+
+        sell(&office, 1).await;
+        all_is_booked(&shop, &office, 1).await;
+    }
+}

@@ -15,7 +15,7 @@ use wattle_mesh_core::migrations::retry_delay;
 use wattle_mesh_core::time::Time;
 use wattle_node_providers::sql::{
     Databases, MAX_TRANSACTION_TIME, Managed, MemoryDatabases, Migrator, SqlEnvironment,
-    Transaction,
+    Transaction, run_all,
 };
 use wattle_node_stores::followers::LocalCopy;
 use wattle_sim::wasm::{
@@ -102,6 +102,11 @@ impl SimulatedSql {
                 take(id).ok_or_else(SqlError::transaction_over)?.transaction.end(true).await?;
                 Ok(SqlReply::Done)
             }
+            Op::CommitWith(id, statements) => {
+                let open = take(id).ok_or_else(SqlError::transaction_over)?;
+                run_all(open.transaction, statements.clone()).await?.end(true).await?;
+                Ok(SqlReply::Done)
+            }
             Op::RollBack(id) => {
                 drop(take(id));
                 Ok(SqlReply::Done)
@@ -115,7 +120,7 @@ impl SimulatedStore for SimulatedSql {
         let StoreRequest::Sql(SqlRequest { database, operation }) = request else { return false };
         match operation {
             Op::Run(statement) => self.databases.is_write(database, statement),
-            Op::Commit(_) => true,
+            Op::Commit(_) | Op::CommitWith(..) => true,
             Op::Begin | Op::RunIn(..) | Op::RollBack(_) => false,
         }
     }

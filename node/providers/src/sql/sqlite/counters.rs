@@ -142,10 +142,13 @@ impl Counters {
         }
     }
 
-    /// Call this after each statement that has succeeded.
-    pub(super) fn finish_statement(&self) {
+    /// Call this after each statement that has succeeded. One that `has_carried` no values, between others that have, is
+    /// the node's own and does not count.
+    pub(super) fn finish_statement(&self, has_carried: bool) {
         let mut state = self.0.lock();
-        if matches!(state.statement, StatementKind::Write | StatementKind::AskingWrite) {
+        if !has_carried && state.carried.is_some() {
+            state.has_counted = false;
+        } else if matches!(state.statement, StatementKind::Write | StatementKind::AskingWrite) {
             state.has_counted = true;
         }
     }

@@ -184,7 +184,7 @@ pub(super) fn run_prepared(
         describe(&prepared, &mut answer);
     }
     drop(prepared);
-    counters.finish_statement();
+    counters.finish_statement(carried.is_some());
     let (foreign_keys, connection) = (connection.foreign_keys(), connection.of_component());
     let total_changes = connection.total_changes() - before;
     foreign_keys.finish_statement(connection, total_changes)?;

@@ -28,9 +28,10 @@ impl Machine {
         let StoreRequest::Sql(request) = &call.request else { return false };
         match request.operation {
             SqlOperation::Run(_) | SqlOperation::Begin => true,
-            SqlOperation::RunIn(id, _) | SqlOperation::Commit(id) | SqlOperation::RollBack(id) => {
-                id >= COPY_TRANSACTIONS
-            }
+            SqlOperation::RunIn(id, _)
+            | SqlOperation::Commit(id)
+            | SqlOperation::CommitWith(id, _)
+            | SqlOperation::RollBack(id) => id >= COPY_TRANSACTIONS,
         }
     }
 
