@@ -41,7 +41,7 @@ async fn longest(node: &TestNode, calls: usize) -> Duration {
 /// A function that takes a minute to compile, because compile time grows faster than its length.
 fn slow_to_compile() -> String {
     let mut body = String::new();
-    for step in 0u32..100_000 {
+    for step in 0u32..250_000 {
         let (from, to) = (step % 997, step.wrapping_mul(7919) % 997);
         let _ = write!(
             body,

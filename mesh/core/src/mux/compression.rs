@@ -69,7 +69,7 @@ fn last(bytes: &[u8], count: usize) -> &[u8] {
 mod tests {
     use proptest::prelude::*;
     use rand::rngs::SmallRng;
-    use rand::{RngExt as _, SeedableRng as _};
+    use rand::SeedableRng as _;
 
     use super::*;
 
