@@ -61,7 +61,9 @@ fn slow_to_compile() -> String {
 #[tokio::test]
 async fn a_slow_compilation_is_aborted_and_other_components_are_served_meanwhile() {
     let mesh = TestMesh::new().await;
-    let node = mesh.node("a").args(["--compile-time", "12"]).start().await;
+    // The function is large enough for the baseline compiler, which is not slow.
+    let node = mesh.node("a").args(["--compile-time", "12", "--no-baseline-compiler"]);
+    let node = node.start().await;
     echo(&mesh, &node).await;
     let slow = guest(&mesh, "slow", &slow_to_compile()).await;
     let text = format!("app = \"slow\"\n\n[component.slow]\nwasm = {slow:?}\n");
