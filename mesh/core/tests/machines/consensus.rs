@@ -260,7 +260,11 @@ fn a_needed_follower_that_cannot_flush_takes_no_write_until_its_log_is_short_aga
 
         group.nodes[1].is_disk_full = false;
         group.run_for_a_minute();
-        assert_eq!(group.values()[..2], [3, 3]);
+        // It changes 2 or 3 to 4.
+        group.nodes[0].replica.propose(group.now, 3, Bytes::from_static(&[2, 4, 3]));
+        group.run_for_a_minute();
+        assert_eq!(group.done, [done, &[3]].concat());
+        assert_eq!(group.values()[..2], [4, 4]);
     }
 }
 
