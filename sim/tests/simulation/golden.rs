@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:f2a51d90474364a938216ba84f3b0a55f00b1710f969185950ea96a822f00e1e";
+const HASH: &str = "sha256:5cbdf56601e461af020d7c6c2c91e45777bc3c260680abd3f58f89d717508689";
 
 #[test]
 fn the_golden_run_is_unchanged() {
