@@ -68,8 +68,8 @@ fn last(bytes: &[u8], count: usize) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rand::rngs::SmallRng;
     use rand::SeedableRng as _;
+    use rand::rngs::SmallRng;
 
     use super::*;
 
