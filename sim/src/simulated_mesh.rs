@@ -4,6 +4,7 @@
 //! It has one thread, one event queue and one random source. Events are recorded in a [`trace`](crate::trace),
 //! whose hash is the same for the same seed, and as [`TimedEvent`]s for the oracles and the report.
 
+mod apart;
 mod bundles;
 pub mod clock;
 mod dialling;
@@ -43,6 +44,7 @@ use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
+pub use self::apart::NotApart;
 pub(crate) use self::bundles::Bundle;
 use self::clock::Clocks;
 use self::disk::Disk;
@@ -405,6 +407,19 @@ impl SimulatedMesh {
             Event::Established { from, to, target, over } => {
                 self.established(from, to, (&target, over))
             }
+        }
+    }
+
+    /// The node that handles an event first.
+    fn node_of(&self, event: &Event) -> Option<usize> {
+        match event {
+            Event::Node { to, .. } => Some(*to),
+            Event::Arrive { pipe, side, .. } | Event::Resume { pipe, side } => {
+                Some(self.pipes.get(pipe)?.way(*side).1)
+            }
+            Event::Closed { pipe, side } => Some(self.pipes.get(pipe)?.way(*side).0),
+            Event::Established { from: (from, _), .. } => Some(*from),
+            Event::Quic(_) => None,
         }
     }
 

@@ -136,6 +136,11 @@ impl Fabric {
         self.blocks.retain(|block| block.id != id);
     }
 
+    /// Whether the traffic of some nodes may wait for that of others.
+    pub(super) fn has_queues(&self) -> bool {
+        self.rules.iter().any(|rule| rule.link.quality.bandwidth.is_some())
+    }
+
     /// Whether packets of any transport pass from one node to another.
     pub fn passes(&self, from: usize, to: usize) -> bool {
         self.carries(Transport::Tcp, from, to)

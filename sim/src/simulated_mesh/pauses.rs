@@ -24,22 +24,11 @@ impl SimulatedMesh {
 
     /// The time until which an event has to wait for a paused node.
     pub(super) fn held_until(&self, event: &Event) -> Option<Time> {
-        match event {
-            Event::Node { to, .. } => self.resumes_at(*to),
-            Event::Arrive { pipe, side, .. } | Event::Resume { pipe, side } => {
-                let (_, receiver) = self.pipes.get(pipe)?.way(*side);
-                self.resumes_at(receiver)
-            }
-            Event::Closed { pipe, side } => {
-                let (node, _) = self.pipes.get(pipe)?.way(*side);
-                self.resumes_at(node)
-            }
-            Event::Established { from: (from, _), to: (to, _), .. } => {
-                let resumes = self.resumes_at(*from).max(self.resumes_at(*to))?;
-                // The rest of the handshake takes another round trip.
-                Some(resumes.plus(self.fabric.quality(*from, *to).latency * 2))
-            }
-            Event::Quic(_) => None,
-        }
+        let Event::Established { from: (from, _), to: (to, _), .. } = event else {
+            return self.resumes_at(self.node_of(event)?);
+        };
+        let resumes = self.resumes_at(*from).max(self.resumes_at(*to))?;
+        // The rest of the handshake takes another round trip.
+        Some(resumes.plus(self.fabric.quality(*from, *to).latency * 2))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wattle_contracts::message::MessageId;
 use wattle_contracts::record::{RecordBody, RecordKey};
@@ -21,6 +21,10 @@ const RETURN: Duration = Duration::from_secs(60);
 /// The interval of a shop's sales in that time.
 const SALE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Small chains run with several seeds, until they have this many shops together. A till's bytes differ by a fifth between two
+/// runs of eight shops, which is more than the growth that the test looks for.
+const SAMPLE: usize = 64;
+
 /// The work of some nodes.
 #[derive(Debug, Clone, Copy)]
 struct Work {
@@ -32,8 +36,10 @@ struct Work {
 /// The work that the return of the office has caused.
 #[derive(Debug)]
 struct Return {
-    shops: u64,
-    /// All its nodes together.
+    shops: usize,
+    /// The longest time until the books were complete.
+    booked_after: Duration,
+    /// For each shop, all its nodes together.
     office: Work,
     /// The mean.
     till: Work,
@@ -70,16 +76,17 @@ fn work_so_far(chain: &RetailChain) -> Vec<Work> {
     (0..mesh.len()).map(of).collect()
 }
 
-fn return_after(outage: Duration, shops: usize) -> Return {
-    let mut chain = opened(1, shops);
+/// One run. Returns the time until the books were complete, and the work of each node.
+fn run(seed: u64, outage: Duration, shops: usize) -> (Duration, Vec<Work>) {
+    let mut chain = opened(seed, shops);
     (0..OFFICE_NODES).for_each(|node| chain.mesh.kill(node));
     for _ in 0..BACKLOG {
         sell_in_each_shop(&mut chain);
-        chain.run_for(outage / BACKLOG as u32);
+        chain.mesh.run_cells_apart(outage / BACKLOG as u32).unwrap();
+        assert_eq!(booked(&mut chain), []);
     }
 
     let before = work_so_far(&chain);
-    let started = Instant::now();
     (0..OFFICE_NODES).for_each(|node| chain.mesh.start(node));
     let mut sold = shops * BACKLOG;
     let mut books = Vec::new();
@@ -99,16 +106,28 @@ fn return_after(outage: Duration, shops: usize) -> Return {
         bytes: now.bytes - before.bytes,
         steps: now.steps - before.steps,
     };
-    let all: Vec<Work> = work_so_far(&chain).into_iter().zip(before).map(since).collect();
-    let (office, tills) = all.split_at(OFFICE_NODES);
+    let work = work_so_far(&chain).into_iter().zip(before).map(since).collect();
+    (Duration::from_secs(complete_after.unwrap()), work)
+}
+
+fn return_after(outage: Duration, shops: usize) -> Return {
+    let (mut booked_after, mut office, mut tills) = (Duration::ZERO, Vec::new(), Vec::new());
+    for seed in 1..=SAMPLE.div_ceil(shops) as u64 {
+        let (time, mut work) = run(seed, outage, shops);
+        booked_after = booked_after.max(time);
+        tills.extend(work.split_off(OFFICE_NODES));
+        office.extend(work);
+    }
+
+    let all_shops = (tills.len() / TILLS) as u64;
     let result = Return {
-        shops: shops as u64,
-        office: summary(office, |counts| counts.iter().sum()),
-        till: summary(tills, |counts| counts.iter().sum::<u64>() / counts.len() as u64),
-        busiest_till: summary(tills, |counts| *counts.iter().max().unwrap()),
+        shops,
+        booked_after,
+        office: summary(&office, |counts| counts.iter().sum::<u64>() / all_shops),
+        till: summary(&tills, |counts| counts.iter().sum::<u64>() / counts.len() as u64),
+        busiest_till: summary(&tills, |counts| *counts.iter().max().unwrap()),
     };
-    let real = started.elapsed();
-    println!("{result:?}: books complete after {} s ({real:.1?} real)", complete_after.unwrap());
+    println!("{result:?}");
     result
 }
 
@@ -124,16 +143,16 @@ fn summary(nodes: &[Work], of: impl Fn(&[u64]) -> u64) -> Work {
 fn when_shops_return_together_the_work_of_the_office_grows_linearly_and_that_of_a_till_not_at_all()
 {
     let setting = |name, usual: &str| std::env::var(name).unwrap_or(usual.into());
-    let outage = setting("WATTLE_OUTAGE_MINUTES", "1").parse::<u32>().unwrap() * 60 * SECOND;
+    let outage = setting("WATTLE_OUTAGE_MINUTES", "4").parse::<u32>().unwrap() * 60 * SECOND;
     let sizes = setting("WATTLE_SHOPS", "8,32");
     let returns: Vec<Return> =
         sizes.split(',').map(|shops| return_after(outage, shops.parse().unwrap())).collect();
 
     let few = &returns[0];
     for many in &returns[1..] {
+        assert!(few.shops < many.shops && many.booked_after < RETURN / 4, "{many:?}");
         for count in [|work: Work| work.bytes, |work: Work| work.steps] {
-            let per_shop = |of: &Return| count(of.office) / of.shops;
-            assert!(per_shop(many) * 10 < per_shop(few) * 11, "{few:?}, then {many:?}");
+            assert!(count(many.office) * 10 < count(few.office) * 11, "{few:?}, then {many:?}");
             assert!(count(many.till) * 10 < count(few.till) * 11, "{few:?}, then {many:?}");
             assert!(
                 count(many.busiest_till) * 2 < count(few.busiest_till) * 3,
@@ -141,6 +160,13 @@ fn when_shops_return_together_the_work_of_the_office_grows_linearly_and_that_of_
             );
         }
     }
+}
+
+#[test]
+fn cells_that_reach_each_other_are_not_advanced_apart() {
+    let mut chain = opened(1, 2);
+    let error = chain.mesh.run_cells_apart(30 * SECOND).unwrap_err();
+    assert!(error.to_string().starts_with("another cell has reached shop-0"), "{error}");
 }
 
 /// A chain whose office handles one delivery at a time.
