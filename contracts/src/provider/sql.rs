@@ -38,6 +38,14 @@ impl SqlOperation {
     /// The maximum number of statements of [`Self::CommitWith`].
     pub const MAX_STATEMENTS: usize = 8;
 
+    /// The transaction that it commits.
+    pub fn committed(&self) -> Option<u64> {
+        match self {
+            Self::Commit(id) | Self::CommitWith(id, _) => Some(*id),
+            Self::Run(_) | Self::Begin | Self::RunIn(..) | Self::RollBack(_) => None,
+        }
+    }
+
     /// Its statements.
     pub fn statements(&self) -> &[SqlStatement] {
         match self {

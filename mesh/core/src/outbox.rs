@@ -119,7 +119,7 @@ use self::space::{Held, Space};
 pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
 pub use self::stranded::{grant_warning, receiver_warnings};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
-pub use self::transactional::{OutboxWriter, writes_outbox};
+pub use self::transactional::{OutboxWriter, attach_counters, may_travel_with_commit};
 pub use self::turns::{Turn, TurnRequest, Turns};
 pub use self::unfit::{MAX_DELIVERED_BODY, Unfit};
 use super::time::Time;

@@ -124,6 +124,20 @@ fn an_undeclared_target_is_named_in_the_error() {
 }
 
 #[test]
+fn a_message_travels_with_its_commit_only_over_an_unrestricted_link() {
+    let (basket, pricing) = ("shop/basket".parse().unwrap(), "shop/pricing".parse().unwrap());
+    let contract = "example:shop/pricing@0.1.0".parse().unwrap();
+    for (limit, may_travel) in [(None, true), (Some(100), false)] {
+        let mut app = shop();
+        app.links.iter_mut().for_each(|link| link.options.grant.bytes_per_call = limit);
+        let key = RecordKey::App(app.name.clone());
+        let desired = DesiredState::new([&record(key, 1, RecordBody::App(Box::new(app)))]);
+        let links = desired.links_between(&basket, &contract, &pricing, Time::ZERO);
+        assert_eq!(crate::outbox::may_travel_with_commit(links.map(|(_, it)| it)), may_travel);
+    }
+}
+
+#[test]
 fn a_redirected_link_stays_valid_briefly_and_a_removed_one_does_not() {
     let linked = |to: Option<&str>| {
         let mut app = shop();

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, LocalName, Subject};
 use wattle_contracts::message::MessageTime;
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
+use wattle_contracts::provider::{
+    SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlStatement, SqlValue,
+};
 use wattle_contracts::trust::UnixMillis;
 
 use super::PublishedFrom;
@@ -107,9 +109,16 @@ impl LaterQueue {
     /// The delay before the next start, after a step has failed.
     pub const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-    /// The earliest time at which a row that a component's `statement` writes can be due; `None` if it writes none.
-    /// `wall` is the time before its execution.
-    pub fn due_of(statement: &SqlStatement, wall: UnixMillis) -> Option<UnixMillis> {
+    /// The earliest time at which a row that a component's `operation` writes can be due; `None` if it writes none.
+    /// `wall` returns the time before its execution. Few operations need it.
+    pub fn due_of(operation: &SqlOperation, wall: impl Fn() -> UnixMillis) -> Option<UnixMillis> {
+        operation.statements().iter().filter_map(|it| Self::due_of_statement(it, &wall)).min()
+    }
+
+    fn due_of_statement(
+        statement: &SqlStatement,
+        wall: impl Fn() -> UnixMillis,
+    ) -> Option<UnixMillis> {
         // Marks for the serving node precede the text.
         let text = &statement.text;
         if !text.contains(TABLE)
@@ -122,10 +131,10 @@ impl LaterQueue {
         Some(match (text.ends_with(SCHEDULE), statement.parameters.as_slice()) {
             (true, [SqlValue::Integer(time), ..]) => time_of(*time),
             (true, [_, SqlValue::Integer(delay), ..]) => {
-                UnixMillis(wall.0.saturating_add_signed(*delay))
+                UnixMillis(wall().0.saturating_add_signed(*delay))
             }
             // The app has written the statement.
-            _ => wall,
+            _ => wall(),
         })
     }
 
@@ -406,10 +415,14 @@ mod tests {
 
     #[test]
     fn only_a_statement_that_may_add_a_row_lowers_the_due_time() {
+        let due = |operation| Some(LaterQueue::due_of(&operation, || UnixMillis(100))?.0);
         let dues = |statements: Vec<SqlStatement>| -> Vec<u64> {
             let marked = statements.into_iter().map(SqlStatement::recoverable);
-            marked.filter_map(|one| Some(LaterQueue::due_of(&one, UnixMillis(100))?.0)).collect()
+            marked.filter_map(|one| due(SqlOperation::RunIn(1, one))).collect()
         };
+        let both = [9, 7].map(|at| scheduling(MessageTime::At(UnixMillis(at))));
+        assert_eq!(due(SqlOperation::CommitWith(1, both.concat())), Some(7));
+
         let own = |text| vec![SqlStatement::change(text, Vec::new())];
         assert_eq!(dues(scheduling(MessageTime::At(UnixMillis(7)))), [7]);
         assert_eq!(dues(scheduling(MessageTime::After(Duration::from_secs(2)))), [2100]);

@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId, Subject};
 use wattle_contracts::message::{IdOwner, MessageId, OutboxTag, Published};
-use wattle_contracts::provider::{SqlOperation, SqlStatement, SqlValue};
+use wattle_contracts::provider::{SqlOperation, SqlSessionCounters, SqlStatement, SqlValue};
+use wattle_contracts::record::Grant;
 
 use super::PublishedFrom;
 use super::later::{CANCEL, SCHEDULE};
 use crate::desired_state::DesiredState;
-use crate::links::Import;
+use crate::links::{Import, ImportTarget};
 
 /// `position` is the order of the commits, and is never reused.
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS wattle_outbox (\
@@ -106,12 +107,18 @@ impl OutboxWriter {
     }
 }
 
-/// Whether `operation` is the node's own statement that adds or cancels a message in a component's transaction. That must not
-/// change the component's `last_insert_rowid()` or `changes()`.
-pub fn writes_outbox(operation: &SqlOperation) -> bool {
-    let SqlOperation::RunIn(_, statement) = operation else { return false };
-    let text = statement.unmarked_text();
-    text == INSERT || text == SCHEDULE || text.starts_with(CANCEL)
+/// As [`SqlSessionCounters::attach`], except for the node's own statements that add or cancel a message in a component's
+/// transaction. Those must not change the component's `last_insert_rowid()` or `changes()`.
+pub fn attach_counters(counters: &SqlSessionCounters, operation: &mut SqlOperation) -> bool {
+    let is_own = |text: &str| text == INSERT || text == SCHEDULE || text.starts_with(CANCEL);
+    !matches!(operation, SqlOperation::RunIn(_, statement) if is_own(statement.unmarked_text()))
+        && counters.attach(operation)
+}
+
+/// Whether the statements that add a message may wait for the commit, given the `links` from the publisher to the database.
+/// A restricted link checks each statement by itself, and its refusal belongs to the call that has caused it.
+pub fn may_travel_with_commit<'a>(mut links: impl Iterator<Item = &'a ImportTarget>) -> bool {
+    links.any(|link| link.options.grant == Grant::default())
 }
 
 /// The end of the names of this node's writers in `store`: `@STORE@SITE` in a hardened mesh, which gives their ids an

@@ -10,11 +10,11 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
     SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest, SqlSessionCounters,
 };
-use wattle_contracts::record::{AccessRequest, Grant, ProviderKind};
+use wattle_contracts::record::{AccessRequest, ProviderKind};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::outbox::writes_outbox;
+use wattle_mesh_core::outbox::{attach_counters, may_travel_with_commit};
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
@@ -112,11 +112,9 @@ impl DatabaseLink for LinkedDatabase {
         if node == router.state.id() || !router.state.reads_0_4(node) {
             return false;
         }
-        // A restricted link checks each statement by itself, and its refusal belongs to the call that has caused it.
-        let desired = router.state.desired();
-        desired
-            .links_between(&self.source, &CONTRACT, &self.provider, router.state.now())
-            .any(|(_, link)| link.options.grant == Grant::default())
+        let (desired, now) = (router.state.desired(), router.state.now());
+        let links = desired.links_between(&self.source, &CONTRACT, &self.provider, now);
+        may_travel_with_commit(links.map(|(_, link)| link))
     }
 }
 
@@ -173,9 +171,7 @@ impl LinkedDatabase {
             if at.is_some() { (route, None) } else { router.enter(provider, route).await? };
 
         let is_embedded = matches!(desired.target(provider), Ok(Target::Provider(spec)) if spec.kind.is_stateful());
-        let is_counted = is_embedded
-            && !writes_outbox(&request.operation)
-            && self.counters.attach(&mut request.operation);
+        let is_counted = is_embedded && attach_counters(&self.counters, &mut request.operation);
         let LinkReply { reply, seen } = match route {
             Route::Local(server) => {
                 let caller = (router.state.id(), &self.source);
@@ -302,7 +298,7 @@ impl CallRouter {
 
         let databases =
             ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
-        let is_commit = matches!(request.operation, Op::Commit(_) | Op::CommitWith(..));
+        let is_commit = request.operation.committed().is_some();
         let _watch = is_commit.then(|| self.providers.watch_commit(provider));
         let _scheduled = self.providers.watch_schedule(provider, &request);
         databases.execute(caller, (provider, server), request, until).await

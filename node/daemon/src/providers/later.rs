@@ -96,9 +96,7 @@ impl ProviderHost {
         store: &'a ComponentId,
         request: &SqlRequest,
     ) -> Option<ScheduleWatch<'a>> {
-        let now = WallClock::default().now();
-        let statements = request.operation.statements().iter();
-        let due = statements.filter_map(|statement| LaterQueue::due_of(statement, now)).min()?;
+        let due = LaterQueue::due_of(&request.operation, || WallClock::default().now())?;
         Some(ScheduleWatch { providers: self, store, database: request.database.clone(), due })
     }
 

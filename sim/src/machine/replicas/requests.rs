@@ -205,11 +205,12 @@ impl Machine {
 }
 
 fn is_in_transaction(request: &StoreRequest) -> bool {
-    use SqlOperation::{Commit, RollBack, RunIn};
-    matches!(
-        request,
-        StoreRequest::Sql(SqlRequest { operation: RunIn(..) | Commit(_) | RollBack(_), .. })
-    )
+    use SqlOperation::{Begin, Commit, CommitWith, RollBack, Run, RunIn};
+    let StoreRequest::Sql(SqlRequest { operation, .. }) = request else { return false };
+    match operation {
+        RunIn(..) | Commit(_) | CommitWith(..) | RollBack(_) => true,
+        Run(_) | Begin => false,
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

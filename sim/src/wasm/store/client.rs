@@ -1,17 +1,19 @@
 //! The calling end of stores: a component's imports of `wasi:keyvalue`, `wattle:sql` and `wasi:blobstore`.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use wattle_contracts::call::CallError;
-use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::provider::{
     BlobOperation, BlobReply, BlobRequest, KeyValueOperation, KeyValueReply, KeyValueRequest,
     SqlError, SqlOperation, SqlReply, SqlRequest, SqlSessionCounters, SqlStatement,
 };
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::writes_outbox;
+use wattle_mesh_core::outbox::{attach_counters, may_travel_with_commit};
+use wattle_mesh_core::time::Time;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, KeyValue, KeyValueError, OpenTransaction, SqlDatabase,
     SqlTransaction, TransactionRoute,
@@ -166,8 +168,7 @@ impl DatabaseClient {
     async fn call(&self, operation: SqlOperation) -> Result<SqlReply, SqlError> {
         let mut request = SqlRequest { database: self.name.clone(), operation };
         request.check()?;
-        let is_counted =
-            !writes_outbox(&request.operation) && self.counters.attach(&mut request.operation);
+        let is_counted = attach_counters(&self.counters, &mut request.operation);
         let reply = self.client.call(StoreRequest::Sql(request), Vec::new()).await;
         match reply.map_err(SqlError::of_call)?.0 {
             StoreReply::Sql(SqlReply::Failed(error)) => Err(error),
@@ -192,23 +193,44 @@ impl SqlDatabase for DatabaseClient {
         _: &'a CallContext,
     ) -> BoxFuture<'a, Result<Arc<dyn SqlTransaction>, SqlError>> {
         Box::pin(async move {
-            let SqlReply::Begun { transaction: id, .. } = self.call(SqlOperation::Begin).await?
+            let SqlReply::Begun { node, transaction: id } = self.call(SqlOperation::Begin).await?
             else {
                 return Err(SqlError::of_call(unexpected_reply()));
             };
-            Ok(Arc::new(OpenTransaction::new(self.clone(), id)) as Arc<dyn SqlTransaction>)
+            let route = TransactionClient { database: self.clone(), node };
+            Ok(Arc::new(OpenTransaction::new(route, id)) as Arc<dyn SqlTransaction>)
         })
     }
 }
 
-impl TransactionRoute for DatabaseClient {
+/// The route of a transaction that is open on `node`.
+struct TransactionClient {
+    database: DatabaseClient,
+    node: NodeId,
+}
+
+impl TransactionRoute for TransactionClient {
     async fn ask(&self, _: &CallContext, operation: SqlOperation) -> Result<SqlReply, SqlError> {
-        self.call(operation).await
+        self.database.call(operation).await
     }
 
     fn tell(&self, operation: SqlOperation) {
-        let request = StoreRequest::Sql(SqlRequest { database: self.name.clone(), operation });
-        let call = self.client.import_call(request, Vec::new());
-        self.client.queue.lock().push(HostCall::Detached(call));
+        let DatabaseClient { client, name, .. } = &self.database;
+        let request = StoreRequest::Sql(SqlRequest { database: name.clone(), operation });
+        let call = client.import_call(request, Vec::new());
+        client.queue.lock().push(HostCall::Detached(call));
+    }
+
+    /// The serving node's version is not asked, since a simulated store of any version reads such a commit.
+    fn commits_with_statements(&self) -> bool {
+        let DatabaseClient { client: StoreClient { queue, source }, name, .. } = &self.database;
+        let queue = queue.lock();
+        let Some(link) = queue.desired.links().get(source, &SQL).and_then(|it| it.named(name))
+        else {
+            return false;
+        };
+        let now = Time::since_start(Duration::from_nanos(queue.moment.monotonic));
+        let links = queue.desired.links_between(source, &SQL, &link.to, now);
+        self.node != queue.node && may_travel_with_commit(links.map(|(_, link)| link))
     }
 }

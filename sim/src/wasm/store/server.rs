@@ -110,8 +110,7 @@ impl StoreServer {
     pub(crate) fn is_replicated_commit(&self, id: u64) -> bool {
         self.pending.get(&id).is_some_and(|pending| {
             let StoreRequest::Sql(request) = &pending.call.request else { return false };
-            matches!(request.operation, SqlOperation::Commit(_))
-                && self.mounted.contains_key(&pending.store.0)
+            request.operation.committed().is_some() && self.mounted.contains_key(&pending.store.0)
         })
     }
 
@@ -132,18 +131,17 @@ impl StoreServer {
         let is_write = match &call.request {
             StoreRequest::KeyValue(request) => request.operation.is_write(),
             StoreRequest::Blob(request) => request.operation.is_write(),
-            StoreRequest::Sql(SqlRequest {
-                database,
-                operation: SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement),
-            }) => {
-                let alone = SqlRequest {
-                    database: database.clone(),
-                    operation: SqlOperation::Run(statement.clone()),
-                };
-                self.databases(provider).contains(database)
-                    && self.is_write(provider, &StoreRequest::Sql(alone))
+            StoreRequest::Sql(SqlRequest { database, operation }) => {
+                operation.statements().iter().any(|statement| {
+                    let alone = SqlRequest {
+                        database: database.clone(),
+                        operation: SqlOperation::Run(statement.clone()),
+                    };
+                    self.databases(provider).contains(database)
+                        && self.is_write(provider, &StoreRequest::Sql(alone))
+                })
             }
-            StoreRequest::Sql(_) | StoreRequest::Migrate(_) => false,
+            StoreRequest::Migrate(_) => false,
         };
         is_write.then(|| respond(failure(call, &denial.to_string())))
     }
@@ -258,7 +256,7 @@ impl StoreServer {
             // A commit that fails ends its transaction.
             let mut call = StoreCall::clone(&pending.call);
             if let StoreRequest::Sql(request) = &mut call.request
-                && let SqlOperation::Commit(transaction) = request.operation
+                && let Some(transaction) = request.operation.committed()
             {
                 request.operation = SqlOperation::RollBack(transaction);
                 store.execute(&call, &context);
@@ -270,8 +268,7 @@ impl StoreServer {
             return Some(StoreStep::Resume(LOCK_RETRY_DELAY));
         };
         if let StoreRequest::Sql(SqlRequest { database, operation }) = &pending.call.request
-            && let SqlOperation::Run(statement) | SqlOperation::RunIn(_, statement) = operation
-            && let Some(due) = LaterQueue::due_of(statement, UnixMillis(0).plus(context.wall))
+            && let Some(due) = LaterQueue::due_of(operation, || UnixMillis(0).plus(context.wall))
         {
             let name = LogName { store: pending.store.0, database: database.clone() };
             self.scheduled.push((name, due));

@@ -121,9 +121,11 @@ async fn a_stub_reads_its_copy_in_a_partition_and_can_not_write() {
 
 #[tokio::test]
 async fn each_commit_of_a_replicated_store_wakes_its_outbox() {
+    // At the till that does not lead, the message travels with the commit.
     let requests = format!(
         "\n[[request]]\nat = '40s'\non = 'hq'\nmethod = 'POST'\npath = '/office/price/tea/200'\n{LOGIN}\n\
-         [[request]]\nstart = '60s'\nevery = '2s'\non = 'north/0'\nmethod = 'POST'\npath = '/sell/tea'"
+         [[request]]\nstart = '60s'\nevery = '4s'\non = 'north/0'\nmethod = 'POST'\npath = '/sell/tea'\n\
+         [[request]]\nstart = '62s'\nevery = '4s'\non = 'north/1'\nmethod = 'POST'\npath = '/sell/tea'"
     );
     let run = simulate("run = '150s'", &requests, &["--wasm"]).await;
 
