@@ -52,7 +52,7 @@ pub struct MergingStore {
 impl MergingStore {
     /// The replica of the store `id` in `values`, which need not exist yet.
     pub fn new(values: KeyValueTables, id: ComponentId) -> Self {
-        let (tables, writer) = (MergeTables::new(values.clone(), &id), Mutex::new(random()));
+        let (tables, writer) = (MergeTables::new(values.clone(), &id), Mutex::new(rand::random()));
         Self {
             id,
             values,
@@ -132,7 +132,7 @@ impl MergingStore {
 
     /// Deletes the replica; see [`MergeTables::erase`]. Its next writes must not repeat the dots of earlier ones.
     pub async fn erase(&self, keeps_values: bool) -> Result<()> {
-        *self.writer.lock() = random();
+        *self.writer.lock() = rand::random();
         self.tables.erase(keeps_values).await?;
         self.changed.notify_one();
         Ok(())
@@ -196,8 +196,4 @@ fn failed(error: anyhow::Error) -> BackendError {
         Some(MergeError::NotReady) => BackendError::Unreachable(error.into()),
         _ => StoreReadError::from(error).into(),
     }
-}
-
-fn random() -> u64 {
-    rand::random()
 }

@@ -25,7 +25,7 @@ use wattle_runtime::BlobData;
 
 pub use self::import::ObjectImport;
 use self::snapshot::MergingSnapshot;
-use super::{MergingStore, failed, random};
+use super::{MergingStore, failed};
 use crate::blobstore::{Containers, ObjectPage, ObjectSnapshot, no_bytes, no_container, no_object};
 use crate::error::BackendError;
 use crate::keyvalue::Store as _;
@@ -306,7 +306,7 @@ impl MergingBlobs {
 
     async fn new_file(&self) -> Outcome<((u64, u64), ObjectId)> {
         self.files.create(BYTES).await?;
-        let id = (self.names.writer(), random());
+        let id = (self.names.writer(), rand::random());
         Ok((id, ObjectId { container: BYTES.into(), object: file_of(id) }))
     }
 

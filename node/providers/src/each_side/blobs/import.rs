@@ -6,7 +6,7 @@ use wattle_contracts::provider::{KeyValueRequest, ObjectInfo, StoredValue};
 use wattle_mesh_net::WallClock;
 use wattle_runtime::BlobData;
 
-use super::{BYTES, CONTAINERS, MergingBlobs, Outcome, Stored, encode, file_of, random};
+use super::{BYTES, CONTAINERS, MergingBlobs, Outcome, Stored, encode, file_of};
 use crate::each_side::ImportedEntry;
 
 /// The objects of one import. The caller numbers them from zero, so no list of them is kept.
@@ -22,7 +22,7 @@ impl ObjectImport {
     pub fn new(replica: &MergingBlobs) -> Self {
         Self {
             replica: replica.clone(),
-            first_id: (replica.names.writer(), random()),
+            first_id: (replica.names.writer(), rand::random()),
             created_at: WallClock::default().now().0 / 1_000,
         }
     }
