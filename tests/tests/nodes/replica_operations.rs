@@ -209,3 +209,36 @@ async fn no_replica_is_deleted_while_another_is_away_and_a_revoked_node_takes_no
     let refused = c.verb(["store", "take-over", "shop/stock", "--yes"]).await.refused();
     assert!(refused.contains("this node was revoked"), "{refused}");
 }
+
+#[tokio::test]
+async fn the_store_of_a_shop_is_not_deleted_while_its_tills_are_away_and_not_revoked() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq");
+    let till = |name| mesh.node(name).label("cell", "east").label("role", "till").http();
+    let [office, mut one, mut other] = Up::start_all([office, till("one"), till("other")]).await;
+    meet(&[&office, &one, &other], PATIENCE).await;
+    let place = "on = { role = \"till\" }\nper = \"cell\"";
+    let app = counter(place, "replicas = 2\ntiebreaker = { cell = \"hq\" }");
+    office.apply(&app.write(&mesh, "app.toml").await).await.ok();
+    assert_eq!(visit(&one).await, 1);
+    complete(&office, &[&office, &one, &other]).await;
+
+    // A shop that is only cut off would go on writing to a store that no longer exists.
+    one.kill();
+    other.kill();
+    office.verb(["rm", "counter"]).await.ok();
+    let remove = async || office.verb(["store", "rm", STORE, "--cell", "east", "--yes"]).await;
+    eventually("the deletion is refused", PATIENCE, async || {
+        let refused = remove().await.refused();
+        holds(refused.contains("would bring the data back"), refused)
+    })
+    .await;
+
+    for till in [&one, &other] {
+        office.verb(["revoke", till.id(), "--key", mesh.key().to_str().unwrap()]).await.ok();
+    }
+    let deleted = remove().await.ok();
+    assert!(deleted.starts_with(&format!("deleted {STORE} on ")), "the tiebreaker's: {deleted}");
+    let rows: Vec<Value> = office.verb(["store", "ls", "--json"]).await.json();
+    assert_eq!(rows, [] as [Value; 0]);
+}

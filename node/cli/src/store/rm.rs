@@ -418,20 +418,33 @@ impl Rm {
         let (app, names) = (Some(&self.store.app), nodes.names());
         let (mut rows, mut failed) = stored_in(scope, &self.node, nodes, app).await?;
         rows.retain(|row| self.covers(row));
-        let others: BTreeSet<NodeId> =
-            rows.iter().flat_map(|row| &row.other_replicas).copied().collect();
+        let replicas = |rows: &[Row]| -> BTreeSet<NodeId> {
+            rows.iter().flat_map(|row| &row.other_replicas).copied().collect()
+        };
         // A site's tiebreaker is outside the site, and so is a node that has an old copy and other labels now.
-        let is_outside = |node| (self.copies || others.contains(&node)) && !scope.has_node(node);
+        let others = replicas(&rows);
+        let is_holder = |node| self.copies || others.contains(&node);
+        // If the site's replicas are away, nothing names the tiebreaker, and only it knows them.
+        let office: BTreeSet<NodeId> = office_copy::holders(nodes).collect();
+        let is_outside =
+            |node| (is_holder(node) || office.contains(&node)) && !scope.has_node(node);
         let (mut outside, unanswered) = stored(&self.node, nodes, app, is_outside).await?;
-        outside.retain(|row| self.covers(row) && scope.has_data(row.site.as_ref(), None));
+        outside.retain(|row| {
+            let is_replica = row.kept.is_none() && row.office_copy.is_none();
+            self.covers(row)
+                && scope.has_data(row.site.as_ref(), None)
+                && (is_holder(row.node) || is_replica)
+        });
         // The office of an offline site was asked already.
         let place = |row: &Row| (row.node, row.store.clone(), row.kept_as.clone());
         let found: BTreeSet<_> = rows.iter().map(place).collect();
         rows.extend(outside.into_iter().filter(|row| !found.contains(&place(row))));
         failed.extend(unanswered);
+        failed.sort();
+        failed.dedup_by_key(|(node, _)| *node);
         let is_away =
             |node: &NodeId| !is_there(nodes, *node) || failed.iter().any(|(id, _)| id == node);
-        let away: Vec<NodeId> = others.into_iter().filter(is_away).collect();
+        let away: Vec<NodeId> = replicas(&rows).into_iter().filter(is_away).collect();
         ensure!(
             away.is_empty(),
             "`{}` also has replicas that can't be reached, on {}, so nothing was deleted: they would bring the data back. \
