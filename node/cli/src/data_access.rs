@@ -269,7 +269,7 @@ impl StoreArgs {
                     {
                         bail!("{error:#}; {advice}");
                     }
-                    if spec.office_copy {
+                    if spec.office_copy && !nodes.offline_sites.is_empty() {
                         bail!(
                             "{error:#}; no bundle has brought a copy of it to a reachable node of this site"
                         );
