@@ -283,8 +283,10 @@ fn a_store_recovers_from_rare_sequences() {
     use Schedule::*;
     for (schedule, seed, sequence) in [
         (Faults, 609, "an only voter restarts during its last change of members"),
+        (Faults, 707, "a learner's copy names entries that a later term has replaced"),
         (Faults, 4611, "a leader is damaged while its only follower sleeps"),
         (Faults, 5217, "a message of a leader that has removed itself arrives late"),
+        (Faults, 6670, "a learner restarts after its copy, and has not heard of its vote"),
         (Faults, 7002, "the only voter is damaged before any learner has the data"),
         (
             Administration,

@@ -233,7 +233,10 @@ impl Replica {
     pub(super) fn is_copy_superseded_by(&self, entries: &[Entry]) -> bool {
         let supersedes = |entry: &Entry| {
             let Position { term, index } = entry.position;
-            self.copy.sources.range(..term).any(|(_, newest)| index <= *newest)
+            // The first entry of a term decides. After a restart, the sources would be too vague to judge that term again.
+            term != self.log().last().term
+                && !self.raft.raft.raft_log.match_term(index, term)
+                && self.copy.sources.range(..term).any(|(_, newest)| index <= *newest)
         };
         self.meta.standing == Standing::Member
             && self.data.applied() < self.meta.whole_from

@@ -271,10 +271,15 @@ impl Replica {
 
     fn seen(&self, now: Time, changed: Time, member: Member) -> Seen {
         let (matched, log) = (self.matched(member.id), self.log());
+        // This term's first entry may yet make a learner give up its copy. With a vote, it could take the quorum along.
+        let raft = &self.raft.raft;
+        let is_proven = member.is_voter || raft.raft_log.match_term(matched, raft.term);
         Seen {
             member,
             is_responsive: self.is_responsive(now, member.id),
-            is_current: matched >= log.base().index && matched + MAX_LAG >= log.last().index,
+            is_current: is_proven
+                && matched >= log.base().index
+                && matched + MAX_LAG >= log.last().index,
             is_lost: self.members.lost.contains(&member.id),
             is_stalled: self.has_listened(now)
                 && !self.batching.is_for(member.id)
