@@ -22,6 +22,8 @@ use crate::state::{KeyValueTables, MessageTables, ReplicaRows};
 thread_local! {
     /// Makes databases that this thread opens read every page from the disk.
     pub(super) static IS_UNCACHED: Cell<bool> = const { Cell::new(false) };
+    /// Makes this thread's writes to a database fail.
+    pub(super) static IS_DISK_FULL: Cell<bool> = const { Cell::new(false) };
 }
 
 /// A small store on each side of one with several pages.
@@ -192,6 +194,18 @@ async fn a_destroyed_page_anywhere_gives_errors_that_the_check_explains_also_aft
     for store in ["a/data", "b/data", "c/data", MESSAGES] {
         assert!(hit.contains(&set_of([store])), "no page belongs to {store} alone: {hit:?}");
     }
+}
+
+#[tokio::test]
+async fn reads_continue_without_a_write_after_background_work_has_met_a_full_disk() {
+    IS_UNCACHED.set(true);
+    let folder = tempfile::tempdir().unwrap();
+    let database = fill(&folder.path().join("db")).await;
+
+    IS_DISK_FULL.set(true);
+    database.inner.file.save_allocator_state().unwrap_err();
+    IS_DISK_FULL.set(false);
+    assert_eq!(failing(&database).await, set_of([]));
 }
 
 #[tokio::test]

@@ -7,8 +7,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
 use anyhow::{Context as _, Error, Result, ensure};
 use parking_lot::{Mutex, MutexGuard};
 use redb::{
-    DatabaseError, ReadableDatabase as _, StorageError, TableError, TransactionError,
-    WriteTransaction,
+    CompactionError, DatabaseError, ReadableDatabase as _, StorageError, TableError,
+    TransactionError, WriteTransaction,
 };
 use wattle_node_local::data_dir;
 
@@ -17,6 +17,7 @@ use super::losses::Losses;
 use super::rebuild::Rebuilt;
 use super::verified::{VerifiedFile, catch_damage};
 use super::walk;
+use super::writer::recover;
 use crate::state::checking::Checking;
 
 /// From this size on, every commit saves the allocator state, so that a start after a crash does not wait for a check of
@@ -40,8 +41,8 @@ impl SharedLosses {
 /// Maximum size of a file that is compacted while the node runs, in bytes. That takes at most half a minute.
 const MAX_COMPACTED_BYTES: u64 = 4 << 30;
 
-/// The open file. After a failed write redb refuses everything until it is opened again, which
-/// the writer does: a disk that was full for a moment must not stop a node for good.
+/// The open file. After a failed write redb refuses even reads until it is opened again. Whoever has failed therefore closes
+/// it: a disk that was full for a moment must not stop a node for good, and the next write may depend on a read.
 pub(super) struct DatabaseFile {
     path: PathBuf,
     open: RwLock<Option<Arc<redb::Database>>>,
@@ -79,7 +80,7 @@ impl DatabaseFile {
     /// Begins a transaction. The caller holds [`Self::lock_writes`].
     pub(super) fn begin_write(&self) -> Result<WriteTransaction> {
         let mut begun = self.ensure_open()?.begin_write();
-        // Background work may have failed on a full disk. This write must succeed, or fail with its own cause.
+        // In case a failure has left the file open. This write must succeed, or fail with its own cause.
         if matches!(begun, Err(TransactionError::Storage(StorageError::PreviousIo))) {
             self.close();
             begun = self.ensure_open()?.begin_write();
@@ -91,19 +92,14 @@ impl DatabaseFile {
 
     /// Changes the recorded losses, on the disk first.
     pub(super) fn change_losses(&self, change: impl FnOnce(&mut Losses)) -> Result<()> {
-        let _writing = self.lock_writes();
+        let writing = self.lock_writes();
         self.ensure_open()?;
         let mut losses = self.losses.get().clone();
         change(&mut losses);
         if losses == *self.losses.get() {
             return Ok(());
         }
-        catch_damage(|| {
-            let mut transaction = self.begin_write()?;
-            transaction.set_quick_repair(true);
-            losses.write(&transaction)?;
-            Ok(transaction.commit()?)
-        })?;
+        self.commit_with_allocator_state(&writing, |transaction| losses.write(transaction))?;
         self.losses.set(losses);
         Ok(())
     }
@@ -160,7 +156,11 @@ impl DatabaseFile {
             }
         };
         let compacted = database.compact(redb::CompactionMode::Balanced);
-        *open = Some(Arc::new(database));
+        if matches!(compacted, Err(CompactionError::Storage(_))) {
+            close(database);
+        } else {
+            *open = Some(Arc::new(database));
+        }
         compacted?;
         Ok((before, self.size()?))
     }
@@ -168,12 +168,21 @@ impl DatabaseFile {
     /// Saves redb's allocator state, so that a start after a crash does not walk through the whole file. Done in
     /// each commit, it would make writes three times as slow.
     pub(super) fn save_allocator_state(&self) -> Result<()> {
-        let _writing = self.lock_writes();
-        catch_damage(|| {
+        self.commit_with_allocator_state(&self.lock_writes(), |_| Ok(()))
+    }
+
+    fn commit_with_allocator_state(
+        &self,
+        writing: &MutexGuard<'_, ()>,
+        change: impl FnOnce(&WriteTransaction) -> Result<()>,
+    ) -> Result<()> {
+        let committed = catch_damage(|| {
             let mut transaction = self.begin_write()?;
             transaction.set_quick_repair(true);
+            change(&transaction)?;
             Ok(transaction.commit()?)
-        })
+        });
+        committed.inspect_err(|error| recover(self, writing, error))
     }
 
     pub(super) fn close(&self) {

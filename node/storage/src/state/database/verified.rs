@@ -151,6 +151,10 @@ impl StorageBackend for VerifiedFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        #[cfg(test)]
+        if super::damage_tests::IS_DISK_FULL.get() {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
         let expected = Expected::written(data);
         self.state.lock().expect(offset, expected);
         self.file.write(offset, data)
