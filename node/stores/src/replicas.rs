@@ -40,7 +40,7 @@ use wattle_mesh_core::drain::handover_timeout;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::{Backends, Service};
-use wattle_node_providers::replication::Tenure;
+use wattle_node_providers::replication::{DAMAGED_FOLDER, Tenure};
 use wattle_node_storage::state::{
     Handoff, KeyValueTables, ProviderFiles, ReplicaLogs, StampMismatch,
 };
@@ -65,6 +65,8 @@ pub struct LocalReplica {
     pub status: ReplicaStatus,
     /// The time at which it last got a write.
     pub last_write: Option<UnixMillis>,
+    /// Whether it is the only voter that it knows, and waits for its files.
+    pub waits_alone: bool,
 }
 
 /// Creates and runs this node's replicas, and finds the leaders of stores.
@@ -92,6 +94,8 @@ pub struct ReplicaHost {
     refusals: Refusals,
     /// The folder of the replicas' journals.
     journals: PathBuf,
+    /// The folder of the logs that replicas have dropped without applying them. Their own folders make way for new copies.
+    abandoned_logs: PathBuf,
     news: News,
 }
 
@@ -128,6 +132,7 @@ impl ReplicaHost {
             histories_due: Notify::new(),
             recording: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),
+            abandoned_logs: data_folder.join(DAMAGED_FOLDER),
             journals: data_folder.join(followers::FOLDER).join("journals"),
             news: News::default(),
             state,
@@ -270,7 +275,8 @@ impl ReplicaHost {
             let status = group.with(|shared| shared.status.clone())?;
             let (instance, storage) = (group.instance.clone(), group.name.storage.clone());
             let last_write = group.with(|shared| shared.last_write);
-            Some(LocalReplica { instance, storage, status, last_write })
+            let waits_alone = group.with(|shared| shared.waits_alone);
+            Some(LocalReplica { instance, storage, status, last_write, waits_alone })
         };
         self.all().into_iter().filter_map(local).collect()
     }

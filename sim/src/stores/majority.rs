@@ -295,6 +295,7 @@ fn a_store_recovers_from_rare_sequences() {
         ),
         (Administration, 3537, "only a former member knows of a take-over whose node is lost"),
         (Administration, 5590, "a relabelled voter has forgotten that it is the only one"),
+        (Administration, 9037, "a voter's disk image has no other voter, and its folder is lost"),
     ] {
         assert_eq!(run(schedule, seed, None).violation, None, "{sequence}");
     }

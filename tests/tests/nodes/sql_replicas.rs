@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use wattle_tests::disk::copy_folder;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
@@ -257,6 +258,87 @@ async fn an_only_replica_continues_with_older_files_after_a_repair() {
     fs::rename(folder(&node), &old).unwrap();
     let answer = node.verb(["store", "check", "shop"]).await;
     assert!(answer.code != Some(0) && format!("{answer:?}").contains("is missing"), "{answer:?}");
+}
+
+/// Lets the first node alone have an order, and returns an image of its disk.
+async fn image_of_only_replica(mesh: &TestMesh, nodes: &mut [TestNode; 3]) -> PathBuf {
+    declare(mesh, &nodes[0], "replicas = 1\non = { n = \"a\" }").await;
+    first_order(&nodes[0]).await;
+    let stamp = folder(&nodes[0]).join(".replica/stamp");
+    eventually("the files are stamped", PATIENCE, async || holds(stamp.exists(), &stamp)).await;
+    let image = mesh.folder().join("image");
+    nodes[0].stop(PATIENCE).await;
+    copy_folder(nodes[0].data(), &image);
+    nodes[0].restart().await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    image
+}
+
+/// Returns the first node to `image`, lets it write alone, deletes its files, and starts all nodes.
+async fn go_on_from_image_and_lose_files(image: &Path, nodes: &mut [TestNode; 3]) {
+    nodes.iter_mut().for_each(TestNode::kill);
+    fs::remove_dir_all(nodes[0].data()).unwrap();
+    fs::rename(image, nodes[0].data()).unwrap();
+    let stamp = folder(&nodes[0]).join(".replica/stamp");
+    let before = fs::read(&stamp).unwrap();
+    nodes[0].restart().await;
+    insert(&nodes[0], 10).await;
+    // The next flush is many seconds away, so the last write is in the log alone.
+    flushed(&stamp, &before).await;
+    insert(&nodes[0], 11).await;
+    nodes[0].kill();
+
+    fs::remove_dir_all(folder(&nodes[0])).unwrap();
+    for node in nodes.iter_mut() {
+        node.restart().await;
+    }
+    meet(&nodes.each_ref(), PATIENCE).await;
+}
+
+fn kept_logs(node: &TestNode) -> usize {
+    fs::read_dir(node.data().join(".damaged/shop.orders")).map_or(0, Iterator::count)
+}
+
+#[tokio::test]
+async fn a_repair_copies_a_replica_whose_disk_image_has_no_other_member_and_no_files() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh, ["a", "b", "c"]).await;
+    let image = image_of_only_replica(&mesh, &mut nodes).await;
+    declare(&mesh, &nodes[0], "replicas = 3").await;
+    nodes[0].verb(["store", "mv", STORE, "--to", "b"]).await.ok();
+    for id in 2..=3 {
+        insert(&nodes[1], id).await;
+    }
+    identical(&nodes).await;
+    go_on_from_image_and_lose_files(&image, &mut nodes).await;
+    assert_eq!(orders(&nodes[1]).await, 3);
+
+    let check = nodes[0].verb(["store", "check", "shop"]).await;
+    assert!(format!("{check:?}").contains(&format!("store repair {STORE}")), "{check:?}");
+    let repair = nodes[0].verb(["store", "repair", STORE, "--yes"]).await;
+    assert!(format!("{repair:?}").contains("writes that only this node had"), "{repair:?}");
+    repair.ok();
+    identical(&nodes).await;
+    assert_eq!(orders(&nodes[0]).await, 3);
+    assert_eq!(kept_logs(&nodes[0]), 1);
+    nodes[0].verb(["store", "check", "shop"]).await.ok();
+}
+
+#[tokio::test]
+async fn a_former_member_from_a_disk_image_keeps_the_log_that_it_cannot_apply() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh, ["a", "b", "c"]).await;
+    let image = image_of_only_replica(&mesh, &mut nodes).await;
+    declare(&mesh, &nodes[0], "replicas = 1").await;
+    nodes[0].verb(["store", "mv", STORE, "--to", "b"]).await.ok();
+    eventually("the replica is deleted", PATIENCE, async || holds(file(&nodes[0]).is_none(), "a"))
+        .await;
+    insert(&nodes[1], 2).await;
+    go_on_from_image_and_lose_files(&image, &mut nodes).await;
+
+    assert_eq!(orders(&nodes[1]).await, 2);
+    nodes[0].has_logged("their log is kept in").await;
+    assert_eq!(kept_logs(&nodes[0]), 1);
 }
 
 #[tokio::test]

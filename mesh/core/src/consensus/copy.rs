@@ -234,6 +234,7 @@ impl Replica {
         let supersedes = |entry: &Entry| {
             let Position { term, index } = entry.position;
             // The first entry of a term decides. After a restart, the sources would be too vague to judge that term again.
+            // An entry that the log already has was judged when it arrived.
             term != self.log().last().term
                 && !self.raft.raft.raft_log.match_term(index, term)
                 && self.copy.sources.range(..term).any(|(_, newest)| index <= *newest)

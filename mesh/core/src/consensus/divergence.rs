@@ -53,6 +53,25 @@ impl Replica {
         self.fence(theirs);
     }
 
+    /// Whether it is the only voter that it knows, and waits for its missing data.
+    ///
+    /// If another replica leads, this one has come from a disk image, and its data may have writes that no other has. So it
+    /// waits even then, until an operator calls for [`Self::make_way`].
+    pub fn waits_alone(&self) -> bool {
+        self.data.is_missing() && self.is_only_voter()
+    }
+
+    /// Ends that wait in favour of the replica that leads. Returns false if it does not wait.
+    pub fn make_way(&mut self) -> bool {
+        let waits = self.waits_alone();
+        if waits {
+            self.diverge();
+            // That alone would count its data as sound.
+            self.give_up(false);
+        }
+        waits
+    }
+
     /// An effect does not fit this replica's sound data. Either that or the leader's is wrong, so the majority decides.
     pub(super) fn object(&mut self, now: Time) {
         self.note_step_down(Cause::Diverged);

@@ -130,6 +130,15 @@ impl Meta {
         self.standing == Standing::Member && *self == advanced
     }
 
+    /// Whether it drops the log of `earlier` without applying it, although the store may lack writes of that log.
+    pub fn abandons(&self, earlier: &Self) -> bool {
+        let base = self.base.position.index;
+        let skips_entries = base > earlier.applied.max(earlier.base.position.index);
+        let is_unsound = self.whole_from > base;
+        let is_leaving = matches!(self.standing, Standing::Leaving { .. });
+        is_leaving && self.fenced_by.is_some() && is_unsound && skips_entries
+    }
+
     /// Takes the vote of a replica that was restored from a backup: it may have forgotten votes and entries.
     pub fn mark_restored(&mut self) {
         let has_data = match self.standing {

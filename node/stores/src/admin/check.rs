@@ -18,7 +18,7 @@ use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, 
 
 pub use self::folder::check_folder;
 use self::folder::{check_data, is_of, key_value_stores};
-use self::replicas::has_lost_data;
+use self::replicas::{has_lost_data, with_notes};
 use super::StoreAdmin;
 
 /// The delay of the first check, which leaves the disk to the apps while they start.
@@ -101,7 +101,12 @@ impl StoreAdmin {
         let replicas = self.providers.replicas();
         let turn = self.repair.lock().await;
         let mut has_loss = false;
-        if replicas.statuses().iter().any(|one| one.storage == store) {
+        if let Some(own) = replicas.statuses().into_iter().find(|one| one.storage == store) {
+            // Accepting its files would take the store over with them.
+            if own.waits_alone && self.is_led_elsewhere(&own).await? {
+                drop(turn);
+                return self.copy_from_leader(&own).await;
+            }
             let (findings, _) = self.check_and_mend(Some(store.app.clone())).await?;
             let damaged =
                 self.damaged_replicas(&findings).into_iter().find(|one| one.storage == store);
@@ -115,14 +120,16 @@ impl StoreAdmin {
 
         let discard = Box::pin(self.discard_damaged(store.clone()));
         let findings = replicas.with_salvage(&store, has_loss, discard).await?;
-        let accepted = replicas.accept_files(&store).await?;
+        let accepted = match replicas.accept_files(&store).await {
+            Ok(accepted) => accepted,
+            Err(error) => return with_notes(Err(error), findings.notes),
+        };
         // A replica that keeps a log which it could not apply may stop again, and that is no success.
         let own = replicas.statuses().into_iter().find(|one| one.storage == store);
         let doubted = own.filter(|_| !findings.notes.is_empty()).map(|one| one.instance);
         let Some(instance) = accepted.or(doubted) else { return Ok(findings) };
 
-        let left = self.check_accepted(&instance).await?;
-        Ok(Findings { notes: findings.notes, ..left })
+        with_notes(self.check_accepted(&instance).await, findings.notes)
     }
 
     /// Removes the damaged data of `store`, and checks its app again.

@@ -41,6 +41,8 @@ pub(super) enum Command {
     MoveTo(Option<NodeId>),
     Verify,
     Detach,
+    /// Stop waiting for missing files, since another node leads. Reports whether the replica did.
+    MakeWay(oneshot::Sender<bool>),
     Stop,
     /// Load the replica again, since its open files were deleted or replaced.
     Reload(StampMismatch),
@@ -101,6 +103,8 @@ pub(super) struct Shared {
     pub(super) is_damaged: bool,
     /// Whether it needs a new copy, and knows no other member.
     pub(super) is_stranded: bool,
+    /// Whether it is the only voter that it knows, and waits for its files.
+    pub(super) waits_alone: bool,
     /// The index up to which the data has all effects.
     pub(super) applied: u64,
     /// Whether the data may keep further effects in memory.

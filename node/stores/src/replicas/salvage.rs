@@ -1,6 +1,6 @@
-//! Prepares the repair of a store's only replica, which drops its log.
+//! Saves a log that is about to be dropped: by the repair of a store's only replica, or by a fenced replica without sound files.
 //!
-//! The log may have acknowledged writes that the files lack. They are applied first, as far as the files allow. If any is
+//! The log may have acknowledged writes that the files lack. A repair applies them first, as far as the files allow. If any is
 //! left, the log is kept in a file, and the operator is told.
 
 use std::fs::File;
@@ -12,9 +12,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::record::ProviderKind;
 use wattle_mesh_core::consensus::Saved;
 use wattle_mesh_core::stores::declaration;
@@ -116,6 +117,45 @@ impl ReplicaHost {
         Ok(findings)
     }
 
+    /// Ends the wait of an only voter for its files, since another node leads its store. Returns a note for the operator.
+    pub(crate) async fn make_way(&self, storage: &ComponentId) -> Result<String> {
+        let group = self.groups().by_storage.get(storage).cloned();
+        let group = group.context("its replica was removed during the repair")?;
+        let (done, has_made_way) = oneshot::channel();
+        group.send(Command::MakeWay(done)).await;
+        ensure!(has_made_way.await == Ok(true), "the replica has changed meanwhile: try again");
+
+        Ok(format!(
+            "a new copy of {storage} lacks any writes that only this node had; `wattle store ls` lists any files that \
+             were left, and any log that was not yet applied is kept in {}",
+            self.abandoned_logs_of(storage).display()
+        ))
+    }
+
+    /// Keeps the unapplied writes in the log of a replica that is about to drop it.
+    pub(super) async fn keep_abandoned_log(&self, group: &Group) -> Result<()> {
+        let saved = self.saved_log(group).await?;
+        let mut log = saved.effects();
+        log.retain(|(index, _)| *index > saved.meta.applied);
+        if log.is_empty() {
+            return Ok(());
+        }
+
+        let storage = &group.name.storage;
+        let place = self.abandoned_logs_of(storage);
+        let failed = format!("can't save its last writes in {}", place.display());
+        let path = spawn_blocking(move || keep_log(&place, &log)).await?.context(failed)?;
+        tracing::warn!(
+            "{storage} may lack the last writes of this node's replica, which can't apply them; their log is kept in {}",
+            path.display()
+        );
+        Ok(())
+    }
+
+    fn abandoned_logs_of(&self, storage: &ComponentId) -> PathBuf {
+        self.abandoned_logs.join(format!("{}.{}", storage.app, storage.name))
+    }
+
     /// The log of a replica as it is on disk.
     pub(super) async fn saved_log(&self, group: &Group) -> Result<Saved> {
         let logs = self.logs.clone();
@@ -172,7 +212,7 @@ impl ReplicaHost {
         }
         let folder = self.files.of(storage);
         let keep = move || -> Result<PathBuf> {
-            let path = keep_log(&folder, &log)?;
+            let path = keep_log(&folder.join(DAMAGED_FOLDER), &log)?;
             // From now on the replica refuses to replay its log, also after a crash, until its files are accepted.
             if is_stamped {
                 Stamp::remove(&folder)?;
@@ -190,18 +230,20 @@ impl ReplicaHost {
     }
 }
 
-/// Writes `log` to a new file in the store's `folder`, durably: for each effect its index, its length and its bytes. Blocks.
-fn keep_log(folder: &Path, log: &[(u64, Bytes)]) -> Result<PathBuf> {
-    let place = folder.join(DAMAGED_FOLDER);
-    make_private_folder(&place)?;
-    let mut file = tempfile::Builder::new().prefix("log-").tempfile_in(&place)?;
+/// Writes `log` to a file in the folder `place`, durably: for each effect its index, its length and its bytes. Blocks.
+fn keep_log(place: &Path, log: &[(u64, Bytes)]) -> Result<PathBuf> {
+    make_private_folder(place)?;
+    let mut file = tempfile::Builder::new().prefix("partial-").tempfile_in(place)?;
     for (index, effect) in log {
         file.write_all([*index, effect.len() as u64].map(u64::to_be_bytes).as_flattened())?;
         file.write_all(effect)?;
     }
 
     file.as_file().sync_all()?;
-    let (_, path) = file.keep()?;
+    // A repeated attempt replaces the file of the previous one.
+    let (index, effect) = log.last().context("the log is empty")?;
+    let path = place.join(format!("log-{index}-{}", Digest::of(effect).hex()));
+    file.persist(&path)?;
     place.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())?;
     Ok(path)
 }

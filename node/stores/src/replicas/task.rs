@@ -263,6 +263,7 @@ impl<'a> Task<'a> {
             Command::Flush(done) => self.flushes.push((replica.hurry_flush(now), done)),
             Command::Verify => replica.verify(now),
             Command::Detach => replica.detach(),
+            Command::MakeWay(done) => _ = done.send(replica.make_way()),
             Command::Stop => replica.stop(now),
             Command::HandOver(to) => replica.step_down_for(now, to, Cause::FullDisk),
             Command::Begin(source, choice, done) => {
@@ -434,13 +435,20 @@ impl<'a> Task<'a> {
         let logs = &self.host.logs;
         let notes = self.notes_for(&writes);
         let mut is_routine = true;
+        let mut is_abandoned = false;
         for write in &writes {
             is_routine &= write.meta.continues(&self.written);
+            is_abandoned |= write.meta.abandons(&self.written);
             self.written.clone_from(&write.meta);
         }
 
         let Some(write) = LogWrite::new(name, writes, notes) else { return };
+        let host = self.host;
+        let group = self.group;
         let written = async move {
+            if is_abandoned {
+                Box::pin(host.keep_abandoned_log(group)).await?;
+            }
             let written = match is_routine {
                 true => logs.write_routine(write, room).await,
                 false => logs.write(write, room).await,
@@ -499,6 +507,7 @@ impl<'a> Task<'a> {
             shared.may_defer_writes = replica.may_defer_writes();
             shared.can_replay_lost_writes = replica.can_replay_lost_writes();
             shared.is_stranded = is_stranded;
+            shared.waits_alone = replica.waits_alone();
             shared.standing.clone_from(standing);
             shared.timeline.clone_from(&replica.meta().timeline);
             shared.resumed.take_if(|_| !replica.is_resuming());

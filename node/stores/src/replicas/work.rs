@@ -111,7 +111,7 @@ impl ReplicaHost {
             Work::Open { is_new } => {
                 if let Some(why) = self.stamp_mismatch(group).await? {
                     return Ok(Worked::Missing(format!(
-                        "{why}; unless another replica has the data, mount its disk or see: wattle store check"
+                        "{why}; mount its disk, or see: wattle store check"
                     )));
                 }
                 machine.open(is_new).await?;

@@ -139,6 +139,11 @@ impl World {
                 self.with_replica(leader, Replica::leave);
                 return Some("tiebreakers that made way for a replica");
             }
+            let has_image = self.counts.contains_key("restored disk images");
+            let mut others = (0..NODES).filter(|node| has_image && *node != leader);
+            if others.any(|node| self.with_replica(node, Replica::make_way) == Some(true)) {
+                return Some("disk images that made way after a repair");
+            }
             // The other nodes refuse a leader that was relabelled, or that took over while `on` changed.
             let is_relabelled =
                 self.counts.contains_key("swaps of labels") || !self.ledger.choices.is_empty();

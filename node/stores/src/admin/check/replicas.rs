@@ -9,6 +9,7 @@ use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::deployment::{MemberData, holds_only_copy};
+use wattle_mesh_core::stores::LISTEN_TIME;
 use wattle_node_api::{Findings, ReplicaSet};
 use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::StampMismatch;
@@ -129,16 +130,45 @@ impl StoreAdmin {
     /// Adds the replicas whose files don't belong to their logs. Each file may be sound, so only the replica can tell.
     pub(super) async fn add_mismatches(&self, app: Option<&AppName>, findings: &mut Findings) {
         let replicas = self.providers.replicas();
-        for LocalReplica { storage, status, .. } in replicas.statuses() {
+        for LocalReplica { instance, storage, status, waits_alone, .. } in replicas.statuses() {
             let name = storage.to_string();
             if !is_of(&name, app) {
                 continue;
             }
             findings.damaged.extend(replicas.stranded_damage(&storage));
-            let describe = |why: StampMismatch| wrong_files(&name, &why, status.members.len() > 1);
+            let has_other_leader =
+                waits_alone && self.replica_set(&instance).await.is_some_and(|set| set.quorum);
+            let is_copied = status.members.len() > 1 && !has_other_leader;
+            let describe = |why: StampMismatch| wrong_files(&name, &why, is_copied);
             let found = replicas.check_files(&storage).await;
             findings.add(&name, found.map(|why| Vec::from_iter(why.map(describe))));
         }
+    }
+
+    /// Whether another node leads the store of a `replica` that waits alone. Fails if one has data, but does not lead.
+    pub(super) async fn is_led_elsewhere(&self, replica: &LocalReplica) -> Result<bool> {
+        // A node that has just started takes all others for unreachable.
+        sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
+        let instance = &replica.instance;
+        let Some(set) = self.replica_set(instance).await else { return Ok(false) };
+        let me = self.state.id();
+        let has_other_copy = set.members.iter().any(|one| one.node != me && one.log.is_some());
+        ensure!(
+            set.quorum || !has_other_copy,
+            "another replica of {instance} has data, but no quorum: start the store's other nodes and repeat the repair, \
+             or run: {}",
+            instance.take_over_command()
+        );
+        Ok(set.quorum && set.leader != Some(me))
+    }
+
+    /// Replaces a `replica` that waits alone by a copy from the leader, and returns the damage that is left.
+    pub(super) async fn copy_from_leader(
+        self: &Arc<Self>,
+        replica: &LocalReplica,
+    ) -> Result<Findings> {
+        let note = self.providers.replicas().make_way(&replica.storage).await?;
+        with_notes(self.check_new_copy(replica).await, vec![note])
     }
 
     /// The replicas that have lost data according to `findings`.
@@ -190,6 +220,11 @@ impl StoreAdmin {
         replica: &LocalReplica,
     ) -> Result<Findings> {
         self.discard_replica(replica).await?;
+        self.check_new_copy(replica).await
+    }
+
+    /// Waits until a replica that has given up its data has a new copy, and returns the damage of that.
+    async fn check_new_copy(self: &Arc<Self>, replica: &LocalReplica) -> Result<Findings> {
         // The replica needs a moment to report that it is detached.
         sleep(POLL_INTERVAL).await;
         self.wait_for(&replica.instance, COMPARISON_TIMEOUT, |set| set.settled).await?;
@@ -330,10 +365,19 @@ pub(super) fn has_lost_data(findings: &Findings, storage: &ComponentId) -> bool 
     findings.damaged.iter().any(|found| found.is_lossy && found.store == name)
 }
 
-/// The damage of a replica whose files don't belong to its log.
-pub(super) fn wrong_files(store: &str, why: &StampMismatch, has_peers: bool) -> Damage {
+/// Adds `notes` to the `outcome` of a repair. A failure has them too, since the next attempt would not repeat them.
+pub(super) fn with_notes(outcome: Result<Findings>, notes: Vec<String>) -> Result<Findings> {
+    match outcome {
+        Ok(findings) => Ok(Findings { notes, ..findings }),
+        Err(error) if notes.is_empty() => Err(error),
+        Err(error) => bail!("{error:#}; {}", notes.join("; ")),
+    }
+}
+
+/// The damage of a replica whose files don't belong to its log. `is_copied` if the others replace it without a command.
+pub(super) fn wrong_files(store: &str, why: &StampMismatch, is_copied: bool) -> Damage {
     let damage = Damage::lost(store, why.to_string());
-    let otherwise = if has_peers { REMEDY } else { &damage.remedy };
+    let otherwise = if is_copied { REMEDY } else { &damage.remedy };
     Damage { remedy: format!("put the files back; otherwise, {otherwise}"), ..damage }
 }
 
