@@ -38,6 +38,15 @@ impl SqlOperation {
     /// The maximum number of statements of [`Self::CommitWith`].
     pub const MAX_STATEMENTS: usize = 8;
 
+    /// The open transaction to which it belongs.
+    pub fn transaction(&self) -> Option<u64> {
+        match self {
+            Self::RunIn(id, _) | Self::RollBack(id) => Some(*id),
+            Self::Commit(id) | Self::CommitWith(id, _) => Some(*id),
+            Self::Run(_) | Self::Begin => None,
+        }
+    }
+
     /// The transaction that it commits.
     pub fn committed(&self) -> Option<u64> {
         match self {

@@ -52,7 +52,8 @@ pub struct MergingStore {
 impl MergingStore {
     /// The replica of the store `id` in `values`, which need not exist yet.
     pub fn new(values: KeyValueTables, id: ComponentId) -> Self {
-        let (tables, writer) = (MergeTables::new(values.clone(), &id), Mutex::new(rand::random()));
+        let tables = MergeTables::new(values.clone(), &id);
+        let writer = Mutex::new(rand::random());
         Self {
             id,
             values,

@@ -1,6 +1,6 @@
 //! Advances the cells one after another, while none of them reaches another.
 //!
-//! The order of events in different cells does not matter then. With thousands of nodes this is several times as fast as the
+//! The order of events in different cells does not matter then. With thousands of nodes this is about twice as fast as the
 //! order of time, because the nodes of one cell fit in the processor's cache.
 
 use std::collections::BTreeMap;
@@ -38,7 +38,9 @@ impl SimulatedMesh {
             return Err(NotApart::SharedNetwork);
         }
 
-        let (start, end, seen) = (self.now, self.now.plus(time), self.seen.len());
+        let start = self.now;
+        let end = start.plus(time);
+        let seen = self.seen.len();
         let mut parts = self.divide();
         for (cell, part) in &mut parts {
             self.check_untouched(cell, part)?;

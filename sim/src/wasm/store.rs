@@ -196,10 +196,7 @@ impl StoreRequest {
 
     /// Whether it runs only after the migrations that are due. An open transaction goes on.
     pub(crate) fn waits_for_migrations(&self) -> bool {
-        matches!(
-            self,
-            Self::Sql(SqlRequest { operation: SqlOperation::Run(_) | SqlOperation::Begin, .. })
-        )
+        matches!(self, Self::Sql(request) if request.operation.transaction().is_none())
     }
 
     /// The contract, function, resource and size that a link has to grant. Ending a transaction needs no grant.

@@ -125,7 +125,8 @@ fn an_undeclared_target_is_named_in_the_error() {
 
 #[test]
 fn a_message_travels_with_its_commit_only_over_an_unrestricted_link() {
-    let (basket, pricing) = ("shop/basket".parse().unwrap(), "shop/pricing".parse().unwrap());
+    let basket = "shop/basket".parse().unwrap();
+    let pricing = "shop/pricing".parse().unwrap();
     let contract = "example:shop/pricing@0.1.0".parse().unwrap();
     for (limit, may_travel) in [(None, true), (Some(100), false)] {
         let mut app = shop();
@@ -149,7 +150,8 @@ fn a_redirected_link_stays_valid_briefly_and_a_removed_one_does_not() {
             RecordBody::App(Box::new(app)),
         )])
     };
-    let (basket, pricing) = ("shop/basket".parse().unwrap(), "shop/pricing".parse().unwrap());
+    let basket = "shop/basket".parse().unwrap();
+    let pricing = "shop/pricing".parse().unwrap();
     let contract = "example:shop/pricing@0.1.0".parse().unwrap();
     let clock = std::cell::Cell::new(Time::ZERO);
     let advance = |seconds| clock.set(clock.get().plus(std::time::Duration::from_secs(seconds)));

@@ -112,7 +112,8 @@ impl DatabaseLink for LinkedDatabase {
         if node == router.state.id() || !router.state.reads_0_4(node) {
             return false;
         }
-        let (desired, now) = (router.state.desired(), router.state.now());
+        let desired = router.state.desired();
+        let now = router.state.now();
         let links = desired.links_between(&self.source, &CONTRACT, &self.provider, now);
         may_travel_with_commit(links.map(|(_, link)| link))
     }
@@ -273,7 +274,7 @@ impl CallRouter {
         until: Instant,
     ) -> SqlReply {
         // An open transaction goes on, since migrations wait for its locks. Boxed, since the wait is rare.
-        if matches!(request.operation, Op::Run(_) | Op::Begin)
+        if request.operation.transaction().is_none()
             && self.providers.lacks_schema(desired, provider)
             && let Err(error) =
                 Box::pin(self.providers.wait_for_schema(desired, provider, until)).await
@@ -282,7 +283,7 @@ impl CallRouter {
         }
         let transactions = self.providers.backends().transactions();
         // An open transaction keeps the rights with which it has begun.
-        if matches!(request.operation, Op::Run(_) | Op::Begin)
+        if request.operation.transaction().is_none()
             && let Err(denial) = self.state.check_writer(desired, provider, caller.0)
         {
             let refuse = self.authorizer.sql_refusal(caller, provider, denial);
@@ -335,11 +336,9 @@ impl CallRouter {
                     self.authorizer.authorize_request_ingress(authorized, route, &asked, bytes)?;
                 }
                 let component = component(&route.source)?;
-                let _pass = match request.operation {
-                    Op::Run(_) | Op::Begin => {
-                        self.providers.enter_served_store(provider, &server).await?
-                    }
-                    Op::RunIn(..) | Op::Commit(_) | Op::CommitWith(..) | Op::RollBack(_) => None,
+                let _pass = match request.operation.transaction() {
+                    None => self.providers.enter_served_store(provider, &server).await?,
+                    Some(_) => None,
                 };
                 let caller = (authorized.origin, component);
                 self.execute_sql(&authorized.desired, caller, (provider, server), request, until)

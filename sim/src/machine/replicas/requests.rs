@@ -11,7 +11,6 @@ use std::time::Duration;
 use wattle_contracts::call::{CallHeader, ErrorKind};
 use wattle_contracts::consensus::Lineage;
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_contracts::provider::{SqlOperation, SqlRequest};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Recalled, Receipts, RequestTag};
 use wattle_mesh_core::drain::handover_patience;
@@ -205,12 +204,7 @@ impl Machine {
 }
 
 fn is_in_transaction(request: &StoreRequest) -> bool {
-    use SqlOperation::{Begin, Commit, CommitWith, RollBack, Run, RunIn};
-    let StoreRequest::Sql(SqlRequest { operation, .. }) = request else { return false };
-    match operation {
-        RunIn(..) | Commit(_) | CommitWith(..) | RollBack(_) => true,
-        Run(_) | Begin => false,
-    }
+    matches!(request, StoreRequest::Sql(request) if request.operation.transaction().is_some())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -7,6 +7,8 @@ use std::time::Duration;
 use wattle_contracts::message::MessageId;
 use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_sim::simulated_mesh::event::SimEvent;
+use wattle_sim::simulated_mesh::fabric::{NetworkLink, Quality};
+use wattle_sim::simulated_mesh::nodes::NodeSet;
 use wattle_sim::sites::{OFFICE_NODES, RetailChain, TILLS};
 
 use super::opened;
@@ -111,7 +113,9 @@ fn run(seed: u64, outage: Duration, shops: usize) -> (Duration, Vec<Work>) {
 }
 
 fn return_after(outage: Duration, shops: usize) -> Return {
-    let (mut booked_after, mut office, mut tills) = (Duration::ZERO, Vec::new(), Vec::new());
+    let mut booked_after = Duration::ZERO;
+    let mut office = Vec::new();
+    let mut tills = Vec::new();
     for seed in 1..=SAMPLE.div_ceil(shops) as u64 {
         let (time, mut work) = run(seed, outage, shops);
         booked_after = booked_after.max(time);
@@ -167,6 +171,17 @@ fn cells_that_reach_each_other_are_not_advanced_apart() {
     let mut chain = opened(1, 2);
     let error = chain.mesh.run_cells_apart(30 * SECOND).unwrap_err();
     assert!(error.to_string().starts_with("another cell has reached shop-0"), "{error}");
+}
+
+#[test]
+fn cells_that_may_share_a_bandwidth_are_not_advanced_apart() {
+    let mut chain = RetailChain::new(1, 2, |_| 0).unwrap();
+    let all = || NodeSet::of(0..chain.mesh.len());
+    let quality = Quality { bandwidth: Some(64_000), ..Quality::default() };
+    let link = NetworkLink { one: all(), other: all(), quality };
+    chain.mesh.set_links(link);
+    let error = chain.mesh.run_cells_apart(SECOND).unwrap_err();
+    assert!(error.to_string().contains("a link with a bandwidth"), "{error}");
 }
 
 /// A chain whose office handles one delivery at a time.

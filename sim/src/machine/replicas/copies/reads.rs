@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use wattle_contracts::call::{CallHeader, CallRoute, ErrorKind, Source};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::SqlOperation;
 use wattle_mesh_core::migrations::{CopySchema, Schema, SchemaNeed};
 
 use super::CopiedState;
@@ -26,13 +25,7 @@ impl Machine {
         }
         let Input::Store(call) = input else { return matches!(route.source, Source::Component(_)) };
         let StoreRequest::Sql(request) = &call.request else { return false };
-        match request.operation {
-            SqlOperation::Run(_) | SqlOperation::Begin => true,
-            SqlOperation::RunIn(id, _)
-            | SqlOperation::Commit(id)
-            | SqlOperation::CommitWith(id, _)
-            | SqlOperation::RollBack(id) => id >= COPY_TRANSACTIONS,
-        }
+        request.operation.transaction().is_none_or(|id| id >= COPY_TRANSACTIONS)
     }
 
     /// Executes such a call. Returns `None` for the read of a stub.
