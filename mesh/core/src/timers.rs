@@ -201,9 +201,8 @@ impl Timers {
     ) {
         let me = self.me;
         let alive: BTreeSet<NodeId> = nodes.ids().chain([me]).collect();
-        let members = members.union(&alive).copied().collect();
-        self.handle_members(now, &members, alive);
-        self.update_site_members(now, &members, nodes, out);
+        self.handle_members(now, members, alive);
+        self.update_site_members(now, members, nodes, out);
         let runs_on = |node, id: &ComponentId| {
             if node == me { serves_here(id) } else { nodes.runs(node, id) }
         };
@@ -269,7 +268,7 @@ impl Timers {
         });
     }
 
-    /// Sets the members of the mesh, and those that are alive. This node is in both sets.
+    /// Sets the recorded members of the mesh, and the nodes that are alive, this one included. Those count as members too.
     pub fn handle_members(
         &mut self,
         now: Time,

@@ -1,6 +1,7 @@
 //! Drives the timers of `mesh::core`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
@@ -118,11 +119,9 @@ impl Machine {
         }
         self.read_timer_versions();
         let (members, nodes) = if self.is_broken(Mutant::RunAlone) {
-            (BTreeSet::new(), LiveNodes::new(self.me, []))
+            (Arc::default(), LiveNodes::new(self.me, []))
         } else {
-            let members = self.members.iter().copied();
-            let members = self.desired.on_this_side(members, |key| self.record_of(key));
-            (members.collect(), self.node.live_nodes())
+            (self.members_on_this_side(), self.node.live_nodes())
         };
         let mut out = std::mem::take(&mut self.timers.pending);
         let serves = |id: &_| self.scheduler.replicas.serving.contains_key(id);
@@ -135,6 +134,15 @@ impl Machine {
         for output in out {
             self.perform_timer_output(output, cx);
         }
+    }
+
+    fn members_on_this_side(&self) -> Arc<BTreeSet<NodeId>> {
+        // With thousands of nodes, a copy in each step would take a third of the simulation's time.
+        if self.desired.offline_sites().is_empty() {
+            return Arc::clone(&self.members);
+        }
+        let members = self.members.iter().copied();
+        Arc::new(self.desired.on_this_side(members, |key| self.record_of(key)).collect())
     }
 
     fn read_timer_versions(&mut self) {

@@ -21,15 +21,21 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// `all` are the members of the mesh, reachable or not. Of two equal halves, the one with the
-    /// lowest id is the majority.
-    pub(super) fn update(&mut self, now: Time, all: &BTreeSet<NodeId>, alive: BTreeSet<NodeId>) {
-        let seen = all.intersection(&alive).count();
-        let has_first = all.first().is_some_and(|first| alive.contains(first));
-        self.has_majority = seen * 2 > all.len() || (seen * 2 == all.len() && has_first);
-        self.complete_since =
-            if seen == all.len() { Some(self.complete_since.unwrap_or(now)) } else { None };
-        self.count = all.len();
+    /// The members are those that are `recorded` or `alive`. Of two equal halves, the one with the lowest id is the majority.
+    ///
+    /// A till sees a few nodes of thousands, so this does not go through `recorded`.
+    pub(super) fn update(
+        &mut self,
+        now: Time,
+        recorded: &BTreeSet<NodeId>,
+        alive: BTreeSet<NodeId>,
+    ) {
+        let seen = alive.len();
+        self.count = recorded.len() + alive.iter().filter(|node| !recorded.contains(node)).count();
+        let first = recorded.first().into_iter().chain(alive.first()).min();
+        let has_first = first.is_some_and(|first| alive.contains(first));
+        self.has_majority = seen * 2 > self.count || (seen * 2 == self.count && has_first);
+        self.complete_since = (seen == self.count).then(|| self.complete_since.unwrap_or(now));
         self.alive = alive;
     }
 

@@ -67,10 +67,11 @@ impl Timers {
                 |node: &NodeId| nodes.get(*node).is_some_and(|n| site.matches(n.labels));
             let alive: BTreeSet<NodeId> = nodes.ids().filter(is_at_site).chain([self.me]).collect();
             let recorded = self.recorded_sites.get(&id.app).into_iter().flatten();
-            let recorded = recorded.filter(|(node, at)| site.matches(at) && members.contains(node));
-            let all = recorded.map(|(node, _)| *node).chain(alive.iter().copied()).collect();
+            let is_member = |node: &NodeId| members.contains(node) || self.members.is_alive(*node);
+            let recorded = recorded.filter(|(node, at)| site.matches(at) && is_member(node));
+            let recorded = recorded.map(|(node, _)| *node).collect();
             let mut site_members = before.remove(id).unwrap_or_default();
-            site_members.update(now, &all, alive);
+            site_members.update(now, &recorded, alive);
             site_members.set_mesh(&self.members);
             self.site_members.insert(id.clone(), site_members);
         }
