@@ -69,13 +69,24 @@ async fn flushed(stamp: &Path, before: &[u8]) {
     .await;
 }
 
-async fn restart_and_repair(node: &mut TestNode) {
+async fn restart_with_wrong_files(node: &mut TestNode) {
     node.restart().await;
     eventually("the check reports the files", PATIENCE, async || {
         let answer = node.verb(["store", "check", "shop"]).await;
         holds(format!("{answer:?}").contains("put the files back"), answer)
     })
     .await;
+}
+
+/// Asserts that a repair waits for nodes that can't be reached.
+async fn assert_repair_awaits_others(node: &TestNode) {
+    let repair = node.verb(["store", "repair", STORE, "--yes"]).await;
+    let names_them = format!("{repair:?}").contains("start each of those nodes");
+    assert!(repair.code != Some(0) && names_them, "{repair:?}");
+}
+
+async fn restart_and_repair(node: &mut TestNode) {
+    restart_with_wrong_files(node).await;
     node.verb(["store", "repair", STORE, "--yes"]).await.ok();
 }
 
@@ -192,7 +203,7 @@ async fn a_replica_waits_for_its_disk_while_no_other_has_the_data() {
 
     let unmounted = mesh.folder().join("unmounted");
     nodes.iter_mut().for_each(TestNode::kill);
-    let [_, last] = &mut nodes;
+    let [first, last] = &mut nodes;
     fs::rename(folder(last), &unmounted).unwrap();
     last.restart().await;
     last.has_logged("mount its disk").await;
@@ -213,7 +224,10 @@ async fn a_replica_waits_for_its_disk_while_no_other_has_the_data() {
     // A copy by hand leaves out the hidden folder.
     last.kill();
     fs::remove_dir_all(folder(last).join(".replica")).unwrap();
-    restart_and_repair(last).await;
+    restart_with_wrong_files(last).await;
+    assert_repair_awaits_others(last).await;
+    last.verb(["revoke", first.id(), "--key", mesh.key().to_str().unwrap()]).await.ok();
+    last.verb(["store", "repair", STORE, "--yes"]).await.ok();
     assert_eq!(orders(last).await, 1);
 }
 
@@ -304,7 +318,7 @@ async fn a_repair_copies_a_replica_whose_disk_image_has_no_other_member_and_no_f
     let mesh = TestMesh::new().await;
     let mut nodes = start(&mesh, ["a", "b", "c"]).await;
     let image = image_of_only_replica(&mesh, &mut nodes).await;
-    declare(&mesh, &nodes[0], "replicas = 3").await;
+    declare(&mesh, &nodes[0], "replicas = 3\non = { n = [\"a\", \"b\", \"c\"] }").await;
     nodes[0].verb(["store", "mv", STORE, "--to", "b"]).await.ok();
     for id in 2..=3 {
         insert(&nodes[1], id).await;
@@ -313,10 +327,30 @@ async fn a_repair_copies_a_replica_whose_disk_image_has_no_other_member_and_no_f
     go_on_from_image_and_lose_files(&image, &mut nodes).await;
     assert_eq!(orders(&nodes[1]).await, 3);
 
-    let check = nodes[0].verb(["store", "check", "shop"]).await;
-    assert!(format!("{check:?}").contains(&format!("store repair {STORE}")), "{check:?}");
+    eventually("the first node has the newest declaration", PATIENCE, async || {
+        let set = replicas(&nodes[0]).await;
+        holds(set["declared"] == 3, set)
+    })
+    .await;
+
+    // Alone, it would take the store over without any data.
+    nodes[0].stop(PATIENCE).await;
+    nodes[1..].iter_mut().for_each(TestNode::kill);
+    restart_with_wrong_files(&mut nodes[0]).await;
+    assert_repair_awaits_others(&nodes[0]).await;
+    for node in &mut nodes[1..] {
+        node.restart().await;
+    }
+    meet(&nodes.each_ref(), PATIENCE).await;
+    assert_eq!(orders(&nodes[1]).await, 3);
+
+    let check = format!("{:?}", nodes[0].verb(["store", "check", "shop"]).await);
+    assert!(
+        check.contains("a new copy from the leader") && !check.contains("by itself"),
+        "{check}"
+    );
     let repair = nodes[0].verb(["store", "repair", STORE, "--yes"]).await;
-    assert!(format!("{repair:?}").contains("writes that only this node had"), "{repair:?}");
+    assert!(format!("{repair:?}").contains("its last ones is kept in"), "{repair:?}");
     repair.ok();
     identical(&nodes).await;
     assert_eq!(orders(&nodes[0]).await, 3);

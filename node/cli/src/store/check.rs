@@ -295,7 +295,15 @@ fn conclude(reports: &[NodeReport], names: &Names, json: bool) -> Result<()> {
             lines.push(format!("  {}", damage.remedy));
             damaged.push(damage.store.as_str());
         }
+        // A node that reports the damage itself knows the remedy.
+        let is_reported = |store: &String, node: NodeId| {
+            let own = reports.iter().filter(|report| report.node == node);
+            own.flat_map(|report| &report.findings.damaged).any(|damage| damage.store == *store)
+        };
         for (store, other) in &findings.differing {
+            if is_reported(store, *other) {
+                continue;
+            }
             lines.push(format!(
                 "{store} on {} differed from the other replicas",
                 names.short(*other)

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_contracts::record::ProviderKind;
+use wattle_contracts::record::{ProviderKind, StoreInstance};
 use wattle_mesh_core::consensus::Saved;
 use wattle_mesh_core::stores::declaration;
 use wattle_node_api::Findings;
@@ -44,7 +44,7 @@ impl ReplicaHost {
     /// The damage of a replica that needs a new copy, and knows no other member.
     pub(super) fn stranded(&self, group: &Group) -> Damage {
         let storage = group.name.storage.to_string();
-        if self.is_declared_alone(group) {
+        if self.is_declared_alone(&group.instance) {
             return Damage::lost(&storage, "the store's only replica has no usable log");
         }
 
@@ -58,13 +58,13 @@ impl ReplicaHost {
     /// Whether a repair continues `group` without its log. Fails if the log is lost, but other members may exist.
     pub(super) fn continues_without_log(&self, group: &Group) -> Result<bool> {
         let is_stranded = group.with(|shared| shared.is_stranded);
-        ensure!(!is_stranded || self.is_declared_alone(group), self.stranded(group));
+        ensure!(!is_stranded || self.is_declared_alone(&group.instance), self.stranded(group));
         Ok(is_stranded)
     }
 
     /// A founder that has lost its log may have forgotten the other members, and a repair would fence them.
-    fn is_declared_alone(&self, group: &Group) -> bool {
-        declaration(&self.state.desired(), &group.instance).is_some_and(|spec| {
+    pub(crate) fn is_declared_alone(&self, instance: &StoreInstance) -> bool {
+        declaration(&self.state.desired(), instance).is_some_and(|spec| {
             spec.replication.as_ref().is_none_or(|it| it.replicas == 1 && it.tiebreaker.is_none())
         })
     }
@@ -117,19 +117,14 @@ impl ReplicaHost {
         Ok(findings)
     }
 
-    /// Ends the wait of an only voter for its files, since another node leads its store. Returns a note for the operator.
-    pub(crate) async fn make_way(&self, storage: &ComponentId) -> Result<String> {
+    /// Ends the wait of an only voter for its files, since another node leads its store.
+    pub(crate) async fn make_way(&self, storage: &ComponentId) -> Result<()> {
         let group = self.groups().by_storage.get(storage).cloned();
         let group = group.context("its replica was removed during the repair")?;
         let (done, has_made_way) = oneshot::channel();
         group.send(Command::MakeWay(done)).await;
         ensure!(has_made_way.await == Ok(true), "the replica has changed meanwhile: try again");
-
-        Ok(format!(
-            "a new copy of {storage} lacks any writes that only this node had; `wattle store ls` lists any files that \
-             were left, and any log that was not yet applied is kept in {}",
-            self.abandoned_logs_of(storage).display()
-        ))
+        Ok(())
     }
 
     /// Keeps the unapplied writes in the log of a replica that is about to drop it.
@@ -152,7 +147,8 @@ impl ReplicaHost {
         Ok(())
     }
 
-    fn abandoned_logs_of(&self, storage: &ComponentId) -> PathBuf {
+    /// The folder of [`Self::keep_abandoned_log`].
+    pub(crate) fn abandoned_logs_of(&self, storage: &ComponentId) -> PathBuf {
         self.abandoned_logs.join(format!("{}.{}", storage.app, storage.name))
     }
 

@@ -138,28 +138,45 @@ impl StoreAdmin {
             findings.damaged.extend(replicas.stranded_damage(&storage));
             let has_other_leader =
                 waits_alone && self.replica_set(&instance).await.is_some_and(|set| set.quorum);
-            let is_copied = status.members.len() > 1 && !has_other_leader;
-            let describe = |why: StampMismatch| wrong_files(&name, &why, is_copied);
+            let describe = |why: StampMismatch| {
+                let mut damage = wrong_files(&name, &why, status.members.len() > 1);
+                if has_other_leader {
+                    damage.remedy = format!(
+                        "put the files back; otherwise, get a new copy from the leader: wattle store repair {name}"
+                    );
+                }
+                damage
+            };
             let found = replicas.check_files(&storage).await;
             findings.add(&name, found.map(|why| Vec::from_iter(why.map(describe))));
         }
     }
 
-    /// Whether another node leads the store of a `replica` that waits alone. Fails if one has data, but does not lead.
+    /// Whether another node leads the store of a `replica` that waits alone. Fails if one may have data, but does not lead.
     pub(super) async fn is_led_elsewhere(&self, replica: &LocalReplica) -> Result<bool> {
         // A node that has just started takes all others for unreachable.
         sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
         let instance = &replica.instance;
         let Some(set) = self.replica_set(instance).await else { return Ok(false) };
         let me = self.state.id();
-        let has_other_copy = set.members.iter().any(|one| one.node != me && one.log.is_some());
+        if set.quorum {
+            return Ok(set.leader != Some(me));
+        }
+
         ensure!(
-            set.quorum || !has_other_copy,
+            set.members.iter().all(|one| one.node == me || one.log.is_none()),
             "another replica of {instance} has data, but no quorum: start the store's other nodes and repeat the repair, \
              or run: {}",
             instance.take_over_command()
         );
-        Ok(set.quorum && set.leader != Some(me))
+        let absent = Vec::from_iter(self.absent_candidates(instance).iter().map(NodeId::short));
+        ensure!(
+            absent.is_empty() || self.providers.replicas().is_declared_alone(instance),
+            "the data of {instance} may be on {}, which can't be reached, so nothing was changed: start each of those \
+             nodes, or revoke it if it is gone for good (wattle access revoke NODE), and repeat the repair",
+            absent.join(", ")
+        );
+        Ok(false)
     }
 
     /// Replaces a `replica` that waits alone by a copy from the leader, and returns the damage that is left.
@@ -167,8 +184,17 @@ impl StoreAdmin {
         self: &Arc<Self>,
         replica: &LocalReplica,
     ) -> Result<Findings> {
-        let note = self.providers.replicas().make_way(&replica.storage).await?;
-        with_notes(self.check_new_copy(replica).await, vec![note])
+        let replicas = self.providers.replicas();
+        let storage = &replica.storage;
+        replicas.make_way(storage).await?;
+        let outcome = self.check_new_copy(replica).await;
+
+        let mut note = format!("a new copy of {storage} lacks any writes that only this node had");
+        let logs = replicas.abandoned_logs_of(storage);
+        if logs.exists() {
+            note = format!("{note}; the log of its last ones is kept in {}", logs.display());
+        }
+        with_notes(outcome, vec![note])
     }
 
     /// The replicas that have lost data according to `findings`.
@@ -374,10 +400,10 @@ pub(super) fn with_notes(outcome: Result<Findings>, notes: Vec<String>) -> Resul
     }
 }
 
-/// The damage of a replica whose files don't belong to its log. `is_copied` if the others replace it without a command.
-pub(super) fn wrong_files(store: &str, why: &StampMismatch, is_copied: bool) -> Damage {
+/// The damage of a replica whose files don't belong to its log.
+pub(super) fn wrong_files(store: &str, why: &StampMismatch, has_peers: bool) -> Damage {
     let damage = Damage::lost(store, why.to_string());
-    let otherwise = if is_copied { REMEDY } else { &damage.remedy };
+    let otherwise = if has_peers { REMEDY } else { &damage.remedy };
     Damage { remedy: format!("put the files back; otherwise, {otherwise}"), ..damage }
 }
 
