@@ -1,6 +1,7 @@
 //! Integrity checks and repairs on a running node: in the background, and at an operator's request.
 
 mod folder;
+mod other_copies;
 mod replicas;
 
 use std::sync::Arc;
@@ -103,7 +104,7 @@ impl StoreAdmin {
         let mut has_loss = false;
         if let Some(own) = replicas.statuses().into_iter().find(|one| one.storage == store) {
             // Accepting its files would take the store over with them.
-            if own.waits_alone && self.is_led_elsewhere(&own).await? {
+            if self.is_bypassed(&own).await {
                 drop(turn);
                 return self.copy_from_leader(&own).await;
             }
@@ -116,6 +117,9 @@ impl StoreAdmin {
                 return self.repair_replica(&replica).await;
             }
             has_loss = has_lost_data(&findings, &store);
+            if own.status.members.len() == 1 && replicas.may_drop_log(&store, has_loss).await? {
+                self.ensure_no_other_copy(&own.instance).await?;
+            }
         }
 
         let discard = Box::pin(self.discard_damaged(store.clone()));

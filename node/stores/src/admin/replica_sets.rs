@@ -15,9 +15,8 @@ use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance, StoreSite};
 use wattle_mesh_core::consensus::KnownNode;
 use wattle_mesh_core::homes::{HomeState, HomeWait};
-use wattle_mesh_core::roster::RosterMember;
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_core::stores::{Candidates, declaration, earlier_declarations};
+use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{
     DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, REPLICAS_ARE_UNKNOWN, ReplicaRole, ReplicaSet,
@@ -35,7 +34,7 @@ const ELECTION_TIME: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of nodes that are asked about one store, and of stores that are queried at once.
-const MAX_ASKED: usize = 64;
+pub(super) const MAX_ASKED: usize = 64;
 
 /// The reports of the nodes that have responded; `None` from one that has no replica.
 pub(super) type Reports<T> = BTreeMap<NodeId, Option<T>>;
@@ -164,29 +163,6 @@ impl StoreAdmin {
         let query = StoresQuery { store: Some(instance.store.clone()), site, ..Default::default() };
         let all = self.declared_stores(&query).await;
         all.into_iter().find(|one| one.instance == *instance)?.replication
-    }
-
-    /// The members of the mesh that may have a replica of `instance`, and can't be reached.
-    pub(super) fn absent_candidates(&self, instance: &StoreInstance) -> Vec<NodeId> {
-        let desired = self.state.desired();
-        let declared = declaration(&desired, instance).zip(self.state.mesh());
-        let Some((spec, mesh)) = declared else { return Vec::new() };
-        let view = mesh.view();
-        let tiebreaker = spec.replication.as_ref().and_then(|it| it.tiebreaker.as_ref());
-        let may_have_one = |member: &RosterMember| {
-            let labels = member.labels();
-            // A leaf lacks the labels of other leaves, which share no store with it.
-            (!member.is_described() && !view.is_partial)
-                || (carries(&labels, &spec.on) && instance.is_used_by(&labels))
-                || tiebreaker.is_some_and(|on| carries(&labels, on))
-        };
-
-        // After a restart, the view lacks the nodes that have not connected since.
-        let roster = mesh.roster();
-        let candidates = roster.members().filter(|(_, member)| may_have_one(member));
-        let is_absent =
-            |node: &NodeId| view.node(*node).is_none_or(|it| it.status != NodeStatus::Alive);
-        candidates.map(|(node, _)| node).filter(is_absent).collect()
     }
 
     /// A store whose declaration names its home.

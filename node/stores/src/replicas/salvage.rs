@@ -69,6 +69,17 @@ impl ReplicaHost {
         })
     }
 
+    /// Whether the log of the replica under the name `storage` may not survive a repair. `has_loss` if that discards data.
+    pub(crate) async fn may_drop_log(&self, storage: &ComponentId, has_loss: bool) -> Result<bool> {
+        let group = self.groups().by_storage.get(storage).cloned();
+        let Some(group) = group else { return Ok(false) };
+        // Other stores lose single keys or objects, and their logs still fit afterwards.
+        let loses_database = has_loss
+            && ProviderKind::embedded(&group.name.contract).is_some_and(|kind| kind.is_sql());
+        let is_stranded = self.continues_without_log(&group)?;
+        Ok(loses_database || is_stranded || self.stamp_mismatch(&group).await?.is_some())
+    }
+
     /// Runs `repair` on the data under the name `storage`. A replica whose log may not survive that is closed and salvaged first.
     pub(crate) async fn with_salvage(
         &self,
@@ -78,13 +89,10 @@ impl ReplicaHost {
     ) -> Result<Findings> {
         let group = self.groups().by_storage.get(storage).cloned();
         let Some(group) = group else { return repair.await };
-        // Other stores lose single keys or objects, and their logs still fit afterwards.
-        let loses_database = has_loss
-            && ProviderKind::embedded(&group.name.contract).is_some_and(|kind| kind.is_sql());
-        let is_stranded = self.continues_without_log(&group)?;
-        if !loses_database && !is_stranded && self.stamp_mismatch(&group).await?.is_none() {
+        if !self.may_drop_log(storage, has_loss).await? {
             return repair.await;
         }
+        let is_stranded = self.continues_without_log(&group)?;
 
         let serving = group.with(|shared| shared.serving.clone());
         let mut seal = None;

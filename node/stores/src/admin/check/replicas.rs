@@ -9,7 +9,6 @@ use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::deployment::{MemberData, holds_only_copy};
-use wattle_mesh_core::stores::LISTEN_TIME;
 use wattle_node_api::{Findings, ReplicaSet};
 use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::StampMismatch;
@@ -130,56 +129,35 @@ impl StoreAdmin {
     /// Adds the replicas whose files don't belong to their logs. Each file may be sound, so only the replica can tell.
     pub(super) async fn add_mismatches(&self, app: Option<&AppName>, findings: &mut Findings) {
         let replicas = self.providers.replicas();
-        for LocalReplica { instance, storage, status, waits_alone, .. } in replicas.statuses() {
-            let name = storage.to_string();
+        for replica in replicas.statuses() {
+            let name = replica.storage.to_string();
             if !is_of(&name, app) {
                 continue;
             }
-            findings.damaged.extend(replicas.stranded_damage(&storage));
-            let has_other_leader =
-                waits_alone && self.replica_set(&instance).await.is_some_and(|set| set.quorum);
+            findings.damaged.extend(replicas.stranded_damage(&replica.storage));
+            let is_bypassed = self.is_bypassed(&replica).await;
             let describe = |why: StampMismatch| {
-                let mut damage = wrong_files(&name, &why, status.members.len() > 1);
-                if has_other_leader {
+                let mut damage = wrong_files(&name, &why, replica.status.members.len() > 1);
+                if is_bypassed {
                     damage.remedy = format!(
                         "put the files back; otherwise, get a new copy from the leader: wattle store repair {name}"
                     );
                 }
                 damage
             };
-            let found = replicas.check_files(&storage).await;
+            let found = replicas.check_files(&replica.storage).await;
             findings.add(&name, found.map(|why| Vec::from_iter(why.map(describe))));
         }
     }
 
-    /// Whether another node leads the store of a `replica` that waits alone. Fails if one may have data, but does not lead.
-    pub(super) async fn is_led_elsewhere(&self, replica: &LocalReplica) -> Result<bool> {
-        // A node that has just started takes all others for unreachable.
-        sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
-        let instance = &replica.instance;
-        let Some(set) = self.replica_set(instance).await else { return Ok(false) };
-        let me = self.state.id();
-        if set.quorum {
-            return Ok(set.leader != Some(me));
-        }
-
-        ensure!(
-            set.members.iter().all(|one| one.node == me || one.log.is_none()),
-            "another replica of {instance} has data, but no quorum: start the store's other nodes and repeat the repair, \
-             or run: {}",
-            instance.take_over_command()
-        );
-        let absent = Vec::from_iter(self.absent_candidates(instance).iter().map(NodeId::short));
-        ensure!(
-            absent.is_empty() || self.providers.replicas().is_declared_alone(instance),
-            "the data of {instance} may be on {}, which can't be reached, so nothing was changed: start each of those \
-             nodes, or revoke it if it is gone for good (wattle access revoke NODE), and repeat the repair",
-            absent.join(", ")
-        );
-        Ok(false)
+    /// Whether `replica` waits for its files as the only voter, although another node leads its store.
+    pub(super) async fn is_bypassed(&self, replica: &LocalReplica) -> bool {
+        let is_led_elsewhere = |set: ReplicaSet| set.quorum && set.leader != Some(self.state.id());
+        replica.waits_alone
+            && self.replica_set(&replica.instance).await.is_some_and(is_led_elsewhere)
     }
 
-    /// Replaces a `replica` that waits alone by a copy from the leader, and returns the damage that is left.
+    /// Replaces a `replica` that [is bypassed](Self::is_bypassed) by a copy from the leader, and returns the damage that is left.
     pub(super) async fn copy_from_leader(
         self: &Arc<Self>,
         replica: &LocalReplica,
@@ -192,7 +170,7 @@ impl StoreAdmin {
         let mut note = format!("a new copy of {storage} lacks any writes that only this node had");
         let logs = replicas.abandoned_logs_of(storage);
         if logs.exists() {
-            note = format!("{note}; the log of its last ones is kept in {}", logs.display());
+            note = format!("{note}; any log of its last ones is kept in {}", logs.display());
         }
         with_notes(outcome, vec![note])
     }
