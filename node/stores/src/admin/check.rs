@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::record::ReplicationMode;
 use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::stores::LISTEN_TIME;
 use wattle_node_api::Findings;
 use wattle_node_providers::backends::repair_files;
 use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, note_damage};
@@ -100,9 +101,15 @@ impl StoreAdmin {
     /// Repairs `store`, and returns the damage that is left. A replica is mended or copied from the other ones.
     pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
         let replicas = self.providers.replicas();
+        let own = || replicas.statuses().into_iter().find(|one| one.storage == store);
+        if own().is_some() {
+            // A node that has just started takes all others for unreachable.
+            sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
+        }
+
         let turn = self.repair.lock().await;
         let mut has_loss = false;
-        if let Some(own) = replicas.statuses().into_iter().find(|one| one.storage == store) {
+        if let Some(own) = own() {
             // Accepting its files would take the store over with them.
             if self.is_bypassed(&own).await {
                 drop(turn);
@@ -129,8 +136,7 @@ impl StoreAdmin {
             Err(error) => return with_notes(Err(error), findings.notes),
         };
         // A replica that keeps a log which it could not apply may stop again, and that is no success.
-        let own = replicas.statuses().into_iter().find(|one| one.storage == store);
-        let doubted = own.filter(|_| !findings.notes.is_empty()).map(|one| one.instance);
+        let doubted = own().filter(|_| !findings.notes.is_empty()).map(|one| one.instance);
         let Some(instance) = accepted.or(doubted) else { return Ok(findings) };
 
         with_notes(self.check_accepted(&instance).await, findings.notes)

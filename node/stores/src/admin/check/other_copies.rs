@@ -3,13 +3,12 @@
 //! That repair begins a history that fences all others. A replica from a disk image may wrongly take itself for the only one.
 
 use anyhow::{Result, ensure};
-use tokio::time::sleep;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::Placement;
 use wattle_mesh_core::health;
 use wattle_mesh_core::roster::{Roster, RosterMember};
-use wattle_mesh_core::stores::{LISTEN_TIME, declaration};
+use wattle_mesh_core::stores::declaration;
 
 use crate::admin::StoreAdmin;
 use crate::admin::replica_sets::{MAX_ASKED, Reports};
@@ -17,11 +16,15 @@ use crate::admin::replica_sets::{MAX_ASKED, Reports};
 impl StoreAdmin {
     /// Fails if another node has a replica of `instance` with data, or may have one and does not answer.
     pub(super) async fn ensure_no_other_copy(&self, instance: &StoreInstance) -> Result<()> {
-        // A node that has just started takes all others for unreachable.
-        sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
         // After a restart, the view lacks the nodes that have not connected since.
         let roster = self.state.mesh_started()?.roster();
-        let candidates = self.other_candidates(instance, &roster)?;
+        let mut candidates = self.other_candidates(instance, &roster)?;
+        // A replica's node may have lost the labels.
+        let known = self.replica_set(instance).await.into_iter().flat_map(|set| set.members);
+        candidates.extend(known.map(|one| one.node).filter(|node| *node != self.state.id()));
+        candidates.sort();
+        candidates.dedup();
+
         let mut reports = Reports::new();
         for nodes in candidates.chunks(MAX_ASKED) {
             reports.extend(self.ask_replicas(instance, nodes).await);
