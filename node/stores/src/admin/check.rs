@@ -102,7 +102,7 @@ impl StoreAdmin {
     pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
         let replicas = self.providers.replicas();
         let own = || replicas.statuses().into_iter().find(|one| one.storage == store);
-        if own().is_some() {
+        if replicas.has(&store) {
             // A node that has just started takes all others for unreachable.
             sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
         }

@@ -21,7 +21,8 @@ impl StoreAdmin {
         let mut candidates = self.other_candidates(instance, &roster)?;
         // A replica's node may have lost the labels.
         let known = self.replica_set(instance).await.into_iter().flat_map(|set| set.members);
-        candidates.extend(known.map(|one| one.node).filter(|node| *node != self.state.id()));
+        let reachable = known.filter(|one| one.reachable).map(|one| one.node);
+        candidates.extend(reachable.filter(|node| *node != self.state.id()));
         candidates.sort();
         candidates.dedup();
 
