@@ -164,6 +164,7 @@ impl Replica {
 
     /// Does the work that is due, and returns the actions. Call it after inputs, and at [`Self::next_deadline`].
     pub fn poll(&mut self, now: Time) -> Vec<Output> {
+        self.timing.note_poll(now);
         self.tick(now);
         self.note_election();
         self.watch_disk(now);
@@ -185,6 +186,7 @@ impl Replica {
         self.advance_copy(now);
         self.advance_work(now);
         self.watchdog.note_outputs(now, &self.out);
+        self.timing.expect_poll(self.next_deadline().max(now));
         std::mem::take(&mut self.out)
     }
 
@@ -194,7 +196,8 @@ impl Replica {
         let verifying = if may_verify { self.verifier.deadline() } else { Time::NEVER };
         let leading = self.members.deadline().min(verifying).min(self.batching.deadline());
         let leading = if self.is_leader() { leading } else { Time::NEVER };
-        self.timing.deadline().min(self.data.deadline()).min(self.watchdog.deadline()).min(leading)
+        let writing = self.watchdog.deadline(self.timing.health());
+        self.timing.deadline().min(self.data.deadline()).min(writing).min(leading)
     }
 
     /// The state that is saved, or is being saved.

@@ -4,16 +4,19 @@
 //! tiebreaker expects nothing. That only delays messages, which Raft allows: every commit is still on a majority.
 //!
 //! The leader returns to *direct* replication as soon as it may need the tiebreaker, or has to know whether it is there:
-//! when another voter is slow, a batch is not acknowledged, or anything but a request wakes the store.
+//! when another voter is slow, a batch is lost, or anything but a request wakes the store.
+//!
+//! A late acknowledgement brings only reminders. The tiebreaker's node may be overloaded, and the heartbeats of a hundred
+//! stores would keep it so.
 
 use std::time::Duration;
 
-use raft::ProgressState;
 use raft::eraftpb::{Entry, Message, MessageType};
-use wattle_contracts::consensus::{Body, Member};
+use raft::{Progress, ProgressState};
+use wattle_contracts::consensus::{Body, Member, Position};
 
-use super::Replica;
 use super::log::{MAX_IN_FLIGHT, MESSAGE_BYTES};
+use super::{FULL_LINE_SILENCE, Replica};
 use crate::time::Time;
 
 /// The time for which an entry waits for a batch. The rest of five seconds is for the line.
@@ -22,8 +25,8 @@ pub const BATCH_DELAY: Duration = Duration::from_millis(4500);
 /// The time for which a commit or a heartbeat may wait for the other voters, before the tiebreaker is asked too.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// The time in which a batch must be acknowledged.
-const BATCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The wait for an acknowledgement before the first reminder. Each further one comes when that wait has doubled.
+const FIRST_REMINDER: Duration = Duration::from_secs(2);
 
 /// The time of direct replication after a wake-up, and after batches have had to end.
 const DIRECT_AFTER_WAKE: Duration = Duration::from_secs(2);
@@ -52,6 +55,8 @@ struct Batches {
     is_leaving: bool,
     /// The last index of the oldest one that is not acknowledged, and its time.
     unacknowledged: Option<(u64, Time)>,
+    /// The time of the last reminder.
+    reminded: Time,
     /// The next index to commit, and the time since which it has waited.
     uncommitted: Option<(u64, Time)>,
 }
@@ -60,18 +65,6 @@ impl Batching {
     /// Whether the member `id` gets batches.
     pub(super) fn is_for(&self, id: u64) -> bool {
         self.batches.as_ref().is_some_and(|batches| batches.to.id == id)
-    }
-
-    /// Whether the member `id` knows that the store is idle at the index `commit`.
-    pub(super) fn has_told_sleep(&self, id: u64, commit: u64) -> bool {
-        self.is_for(id) && self.slept_at == Some(commit)
-    }
-
-    pub(super) fn note_sleep(&mut self, commit: u64) {
-        self.slept_at = Some(commit);
-        if let Some(batches) = &mut self.batches {
-            batches.told_commit = commit;
-        }
     }
 
     pub(super) fn note_wake(&mut self, now: Time) {
@@ -98,7 +91,7 @@ impl Batching {
     }
 
     pub(super) fn deadline(&self) -> Time {
-        self.batches.as_ref().map_or(Time::NEVER, |batches| batches.due)
+        self.batches.as_ref().map_or(Time::NEVER, |batches| batches.due.min(batches.reminder()))
     }
 }
 
@@ -125,15 +118,45 @@ impl Replica {
             }
         }
 
-        let due = self.batching.batches.as_mut().filter(|batches| batches.due <= now);
-        let Some(batches) = due else { return };
+        let is_due = self.batching.deadline() <= now;
+        let Some(batches) = self.batching.batches.as_mut().filter(|_| is_due) else { return };
+        let is_reminder = batches.reminder() <= now;
+        if is_reminder {
+            batches.reminded = now;
+        }
         batches.due = Time::NEVER;
         batches.bytes = 0;
         batches.is_leaving = true;
 
         let to = batches.to.id;
         self.send_waiting_entries(to);
+        if is_reminder {
+            // Only responses to heartbeats make room among the messages in flight, if all of those are lost.
+            if self.raft.raft.prs().get(to).is_none_or(Progress::is_paused) {
+                return self.end_batches(now);
+            }
+            // It has no entries. A tiebreaker that lacks earlier ones refuses it, which ends the batches.
+            self.raft.raft.send_append(to);
+        }
         self.raft.raft.adjust_max_inflight_msgs(to, 0);
+    }
+
+    /// Tells the other members that the store is idle. A tiebreaker for which entries wait learns that from their batch.
+    pub(super) fn announce_sleep(&mut self) {
+        let Position { term, index: commit } = self.log().last();
+        let batched = self.batching.batches.as_ref().map(|batches| batches.to.id);
+        let is_waiting = batched.is_some_and(|id| self.last_sent(id) != Some(commit));
+        let is_told = self.batching.slept_at == Some(commit);
+        for member in self.others() {
+            if batched != Some(member.id) || !(is_waiting || is_told) {
+                self.send((member.node, member.id), Body::Sleep { term, commit });
+            }
+        }
+
+        if !is_waiting {
+            self.batching.slept_at = Some(commit);
+            self.batching.batches.iter_mut().for_each(|batches| batches.told_commit = commit);
+        }
     }
 
     /// Follows up on [`Self::process_ready`]: ends a batch that has left, and starts the clocks of what waits now.
@@ -213,6 +236,7 @@ impl Replica {
             told_commit: self.batching.slept_at.unwrap_or(0),
             is_leaving: false,
             unacknowledged: None,
+            reminded: Time::ZERO,
             uncommitted: None,
         });
     }
@@ -225,7 +249,14 @@ impl Replica {
 
         // Raft keeps the limit for later terms.
         self.raft.raft.adjust_max_inflight_msgs(to.id, MAX_IN_FLIGHT);
-        if self.is_leader() && !self.timing.is_asleep() {
+        if !self.is_leader() {
+            return;
+        }
+        // The store may have gone to sleep before the tiebreaker had all entries.
+        if self.timing.is_asleep() && self.matched(to.id) < self.log().last().index {
+            self.note_use(now);
+        }
+        if !self.timing.is_asleep() {
             self.batching.appended_to = None;
             self.raft.ping();
             self.send_waiting_entries(to.id);
@@ -252,11 +283,17 @@ impl Replica {
 }
 
 impl Batches {
+    /// The time of the next reminder, or at which the batches end for lack of an acknowledgement.
+    fn reminder(&self) -> Time {
+        let Some((_, since)) = self.unacknowledged else { return Time::NEVER };
+        since.plus((2 * self.reminded.since(since)).clamp(FIRST_REMINDER, FULL_LINE_SILENCE))
+    }
+
     fn is_overdue(&self, now: Time) -> bool {
         let has_waited = |wait: Option<(u64, Time)>, limit| {
             wait.is_some_and(|(_, since)| now.since(since) >= limit)
         };
-        has_waited(self.unacknowledged, BATCH_TIMEOUT)
+        has_waited(self.unacknowledged, FULL_LINE_SILENCE)
             || self.to.is_voter && has_waited(self.uncommitted, PATIENCE)
     }
 }

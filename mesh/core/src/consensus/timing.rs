@@ -8,6 +8,7 @@ use rand::rngs::SmallRng;
 use wattle_contracts::consensus::{Body, Member, Position, RaftKind, RaftMessage};
 
 use super::{Cause, Replica, Standing, convert};
+use crate::local_health::LocalHealth;
 use crate::time::Time;
 
 const TICK: Duration = Duration::from_millis(50);
@@ -55,6 +56,9 @@ pub(super) struct Timing {
     doublings: u32,
     /// Whether a replica with a shorter log has asked for this one's vote since it last had a leader.
     is_needed: bool,
+    /// The time at which the next poll is due, and the delay of recent ones.
+    poll_due: Time,
+    health: LocalHealth,
 }
 
 impl Timing {
@@ -69,6 +73,8 @@ impl Timing {
             timeout: random.random_range(ELECTION_TICKS),
             doublings: 0,
             is_needed: false,
+            poll_due: Time::NEVER,
+            health: LocalHealth::default(),
         }
     }
 
@@ -83,6 +89,19 @@ impl Timing {
 
     pub(super) fn is_asleep(&self) -> bool {
         self.is_asleep
+    }
+
+    /// Notes the delay of a poll. A driver that is late for its timers is also late in reporting responses and writes.
+    pub(super) fn note_poll(&mut self, now: Time) {
+        self.health.record(now, now.since(self.poll_due));
+    }
+
+    pub(super) fn expect_poll(&mut self, at: Time) {
+        self.poll_due = at;
+    }
+
+    pub(super) fn health(&self) -> LocalHealth {
+        self.health
     }
 
     pub(super) fn deadline(&self) -> Time {
@@ -124,7 +143,8 @@ impl Replica {
         2 * responsive.count() > self.membership.voters().count()
     }
 
-    /// Whether it has a majority, or may have one once the line to its tiebreaker has drained.
+    /// Whether it has a majority, or may have one once it has caught up with its messages, or the line to its tiebreaker has
+    /// drained.
     fn expects_quorum(&self, now: Time) -> bool {
         let is_behind_full_line = |one: &Member| {
             one.is_tiebreaker
@@ -132,7 +152,12 @@ impl Replica {
                 && self.wait_for(now, one.id) < FULL_LINE_SILENCE
                 && self.members.placement().is_some_and(|known| known.is_alive(one.node))
         };
-        let counts = |one: &&Member| self.is_responsive(now, one.id) || is_behind_full_line(one);
+        let patience = self.timing.health.stretch(SILENCE);
+        let counts = |one: &&Member| {
+            one.id == self.meta.id
+                || self.wait_for(now, one.id) < patience
+                || is_behind_full_line(one)
+        };
         2 * self.membership.voters().filter(counts).count() > self.membership.voters().count()
     }
 
@@ -291,13 +316,7 @@ impl Replica {
         self.members.reconsider();
         self.offer_copies(now);
         if self.is_idle(now) && self.may_sleep(now) {
-            let Position { term, index: commit } = self.log().last();
-            for member in self.others() {
-                if !self.batching.has_told_sleep(member.id, commit) {
-                    self.send((member.node, member.id), Body::Sleep { term, commit });
-                }
-            }
-            self.batching.note_sleep(commit);
+            self.announce_sleep();
             self.timing.is_asleep = true;
             self.forget_responders();
             self.call_laggards(now);
@@ -312,10 +331,8 @@ impl Replica {
         // Without a majority it stays awake, so that its wait for a tiebreaker ends.
         let is_silent =
             |id| self.has_listened(now) && self.has_quorum(now) && !self.is_responsive(now, id);
-        let is_ready = |id| match self.batching.is_for(id) {
-            true => self.matched(id) == last,
-            false => is_current(id) || is_silent(id),
-        };
+        // Batches have their own deadlines.
+        let is_ready = |id| self.batching.is_for(id) || is_current(id) || is_silent(id);
         self.committed == last
             && self.tenure.is_idle()
             && self.members.is_settled()
@@ -328,7 +345,8 @@ impl Replica {
         self.timing.next_tick = Time::NEVER;
         let Position { term, index } = self.log().last();
         for member in self.others() {
-            if self.matched(member.id) < index && !self.is_suspended(member.id) {
+            let is_called = !self.is_suspended(member.id) && !self.batching.is_for(member.id);
+            if self.matched(member.id) < index && is_called {
                 let heartbeat = convert::plain(RaftKind::Heartbeat, term, 0, 0);
                 self.send((member.node, member.id), Body::Raft(heartbeat));
                 self.timing.next_tick = now.plus(SLOW_INTERVAL);

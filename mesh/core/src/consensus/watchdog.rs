@@ -1,12 +1,13 @@
 //! Notices a disk that hangs. A hang is no error, and heartbeats need no disk, so Raft would keep such a leader forever.
 //!
 //! Each write has a deadline. A request may hang before it has proposed anything, so a leader whose callers keep waiting
-//! makes a write of its own.
+//! makes a write of its own. A node that lacks the processor is slow to learn that a write has ended, so its deadlines grow.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Cause, Output, Replica, Work};
+use crate::local_health::LocalHealth;
 use crate::time::Time;
 
 /// The time for a write, and the rate in bytes per second at which a large one gets more.
@@ -35,8 +36,12 @@ impl Watchdog {
         self.is_stalled.then_some("its disk does not respond: check or replace it")
     }
 
-    pub(super) fn deadline(&self) -> Time {
-        if self.is_stalled { Time::NEVER } else { self.due() }
+    pub(super) fn deadline(&self, health: LocalHealth) -> Time {
+        if self.is_stalled {
+            Time::NEVER
+        } else {
+            self.due().plus(health.stretch(TIMEOUT) - TIMEOUT)
+        }
     }
 
     pub(super) fn note_written(&mut self, number: u64) {
@@ -108,7 +113,9 @@ impl Replica {
 
     /// Passes the leadership on if a write is overdue, and the other voters can do without this one.
     pub(super) fn watch_disk(&mut self, now: Time) {
-        let is_stalled = self.watchdog.due() <= now;
+        // Lateness excuses no write that was overdue before.
+        let is_stalled = self.watchdog.deadline(self.timing.health()) <= now
+            || self.watchdog.is_stalled && self.watchdog.due() <= now;
         let was_stalled = std::mem::replace(&mut self.watchdog.is_stalled, is_stalled);
         if !is_stalled || !self.is_leader() {
             return;

@@ -1,6 +1,7 @@
 //! Sequences of replicas that random schedules rarely reach.
 
 mod batches;
+mod lateness;
 
 use std::time::Duration;
 

@@ -63,6 +63,14 @@ impl Group {
         last(&self.nodes[0]) - last(&self.nodes[2])
     }
 
+    /// Takes the messages for the tiebreaker.
+    fn held_for_last(&mut self) -> Vec<Message> {
+        let [leader, _, last] = self.nodes.each_ref().map(|node| node.replica.meta());
+        let message =
+            |body| Message { lineage: leader.lineage, from: leader.id, to: last.id, body };
+        self.to_last.drain(..).map(message).collect()
+    }
+
     fn sent(&self, kind: RaftKind) -> usize {
         self.to_last.iter().filter(|body| matches!(body, Body::Raft(it) if it.kind == kind)).count()
     }
@@ -253,4 +261,66 @@ fn a_tiebreaker_that_is_needed_gets_no_heartbeats_between_frequent_writes() {
     }
     assert!(group.sent(RaftKind::Heartbeat) <= 1, "{}", group.sent(RaftKind::Heartbeat));
     group.assert_whole(0, 1);
+}
+
+#[test]
+fn the_replicas_sleep_while_a_batch_waits() {
+    let mut group = Group::shop(true);
+    group.sell();
+    let due = group.now.plus(BATCH_DELAY - 5 * STEP);
+    group.run_for(Duration::from_millis(1200));
+
+    assert_eq!(group.lag(), 1);
+    assert!(group.nodes.iter().all(|node| node.replica.next_deadline() >= due));
+}
+
+#[test]
+fn a_late_tiebreaker_gets_three_reminders_and_no_heartbeats() {
+    let mut group = Group::shop(true);
+    group.sell();
+    group.paused = Some(2);
+    group.run_for(BATCH_DELAY + Duration::from_secs(15));
+    assert_eq!((group.sent(RaftKind::Append), group.sent(RaftKind::Heartbeat)), (4, 0));
+
+    // Nothing was lost: its node was only slow.
+    let (leader, now) = (group.nodes[0].id, group.now);
+    for message in group.held_for_last() {
+        group.nodes[2].replica.handle_message(now, leader, message);
+    }
+    group.paused = None;
+    group.run_for_a_minute();
+    assert_eq!((group.lag(), &group.to_last[..]), (0, &[][..]));
+    assert!(
+        group.nodes.iter().all(|node| node.replica.next_deadline() > group.now.plus(BATCH_DELAY))
+    );
+}
+
+#[test]
+fn a_lost_batch_is_sent_again_although_the_store_sleeps() {
+    for seconds in [1, 3, 9, 19, 25] {
+        let mut group = Group::shop(true);
+        group.nodes[0].replica.propose(group.now, 1, Bytes::from_static(&[1, 2]));
+        group.paused = Some(2);
+        group.run_for(BATCH_DELAY + Duration::from_secs(seconds));
+
+        group.paused = None;
+        group.run_for(Duration::from_secs(seconds.min(7)) + Duration::from_millis(1500));
+        assert_eq!(group.values(), [2; 3], "after {seconds} s");
+    }
+}
+
+#[test]
+fn a_tiebreaker_catches_up_after_more_lost_batches_than_may_be_in_flight() {
+    let mut group = Group::shop(true);
+    group.paused = Some(2);
+    for ticket in 0..150 {
+        group.nodes[0].replica.propose(group.now, ticket, Bytes::from_static(&[1, 1]));
+        group.poll(0);
+        group.nodes[0].replica.hurry_batch(group.now);
+        group.run_for(STEP);
+    }
+
+    group.paused = None;
+    group.run_for(Duration::from_secs(1));
+    assert_eq!(group.lag(), 0);
 }
