@@ -3,7 +3,7 @@
 //! Any received byte is a sign of life, so a busy connection needs no keep-alives, and a full line
 //! is not taken for a dead one. After silence, a keep-alive is sent. If nothing arrives after it,
 //! the connection is first overdue, which has its peer probed, and then dead. Both timeouts count
-//! from the keep-alive, follow the round trip, and grow while this node is [late](LocalHealth).
+//! from the keep-alive, follow the round trip, and grow while either end is [late](LocalHealth).
 //!
 //! QUIC acknowledges each packet, so its keep-alive needs no response. TCP's acknowledgement may come
 //! from a proxy or from the kernel of a stopped process, so there it is a ping. A few pings are sent
@@ -18,7 +18,7 @@ use rand::{Rng, RngExt as _};
 use wattle_contracts::control::Probe;
 
 use crate::line::{self, Transport};
-use crate::local_health::LocalHealth;
+use crate::local_health::{Announcement, LocalHealth};
 use crate::time::Time;
 
 /// The keep-alive that needs no response. Every version ignores the acknowledgement of an unknown probe.
@@ -52,7 +52,7 @@ pub struct Config {
 /// An action for the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action<C> {
-    /// Send a keep-alive.
+    /// Send a keep-alive, or an [`Announcement`].
     Send(C, Probe),
     /// The response to a keep-alive is overdue.
     Overdue(C),
@@ -88,9 +88,12 @@ struct Watch {
     awaited: Option<Time>,
     /// The nonce and the time of the ping that is being measured.
     ping: Option<(u64, Time)>,
-    /// The time of the next measurement, and the pause after it.
+    /// The time of the next measurement, and the pause after it. The first one is due when the connection becomes usable.
     measure_at: Time,
     measure_every: Duration,
+    /// The lateness that this node has announced, and that the peer has.
+    own_lateness: Announcement,
+    peer_lateness: Announcement,
 }
 
 impl<C: Copy + Ord> KeepAlive<C> {
@@ -115,6 +118,8 @@ impl<C: Copy + Ord> KeepAlive<C> {
             ping: None,
             measure_at: Time::NEVER,
             measure_every: self.config.interval,
+            own_lateness: Announcement::default(),
+            peer_lateness: Announcement::default(),
         };
         self.due = self.due.min(watch.wake_at(self.config, self.health));
         self.watched.insert(connection, watch);
@@ -142,7 +147,14 @@ impl<C: Copy + Ord> KeepAlive<C> {
             watch.is_overdue = false;
             watch.received_bytes = watch.received_bytes.saturating_add(bytes);
             watch.round_trips.0 = round_trip;
+            // Not earlier: a silent peer may be too late to repeat it.
+            watch.peer_lateness.expire(now);
         });
+    }
+
+    /// Records that the peer is late.
+    pub fn announced(&mut self, connection: C, lateness: Announcement) {
+        self.change(connection, |watch| watch.peer_lateness = lateness);
     }
 
     /// Handles the response to a ping. Returns the round trip, if that ping was being measured.
@@ -188,6 +200,9 @@ impl<C: Copy + Ord> KeepAlive<C> {
                 if watch.send_at(config) <= now {
                     out.push(Action::Send(connection, watch.send(now, config, rng)));
                 }
+                if watch.announce_at(health) <= now {
+                    out.push(Action::Send(connection, watch.own_lateness.renew(now, health)));
+                }
             }
             due = due.min(watch.wake_at(config, health));
             true
@@ -213,6 +228,11 @@ impl<C: Copy + Ord> KeepAlive<C> {
     /// The round trip for timeouts on a connection. It includes the current queues.
     pub fn round_trip(&self, connection: C) -> Duration {
         self.watched.get(&connection).map(Watch::round_trip).unwrap_or_default()
+    }
+
+    /// The health that the peer has announced on a connection.
+    pub fn peer_health(&self, connection: C) -> LocalHealth {
+        self.watched.get(&connection).map(|watch| watch.peer_lateness.health()).unwrap_or_default()
     }
 
     fn change(&mut self, connection: C, change: impl FnOnce(&mut Watch)) {
@@ -241,7 +261,19 @@ impl Watch {
     }
 
     fn wake_at(&self, config: Config, health: LocalHealth) -> Time {
-        self.send_at(config).min(self.overdue_at(health)).min(self.dead_at(config, health))
+        let sending = self.send_at(config).min(self.announce_at(health));
+        sending.min(self.overdue_at(health)).min(self.dead_at(config, health))
+    }
+
+    /// The timeout that is `base` between punctual nodes on a local network.
+    fn patience(&self, base: Duration, health: LocalHealth) -> Duration {
+        self.timeout(health.or_worse(self.peer_lateness.health()).stretch(base))
+    }
+
+    /// The timeouts of a metered line are long enough without announcements, which would cost money.
+    fn announce_at(&self, health: LocalHealth) -> Time {
+        let is_usable = self.measure_at != Time::NEVER;
+        if is_usable && !self.is_metered { self.own_lateness.next_at(health) } else { Time::NEVER }
     }
 
     fn send_at(&self, config: Config) -> Time {
@@ -259,7 +291,7 @@ impl Watch {
 
     fn overdue_at(&self, health: LocalHealth) -> Time {
         let base = if self.is_metered { METERED_GRACE } else { GRACE };
-        let grace = self.timeout(health.stretch(base));
+        let grace = self.patience(base, health);
         self.unanswered.filter(|_| !self.is_overdue).map_or(Time::NEVER, |since| since.plus(grace))
     }
 
@@ -271,8 +303,8 @@ impl Watch {
             (false, Transport::Tcp) => 2,
             (false, Transport::Quic) => 1,
         };
-        let base = health.stretch(config.idle_timeout.saturating_sub(config.interval) * factor);
-        self.unanswered.map_or(Time::NEVER, |since| since.plus(self.timeout(base)))
+        let base = config.idle_timeout.saturating_sub(config.interval) * factor;
+        self.unanswered.map_or(Time::NEVER, |since| since.plus(self.patience(base, health)))
     }
 
     fn send(&mut self, now: Time, config: Config, rng: &mut impl Rng) -> Probe {

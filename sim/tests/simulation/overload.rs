@@ -105,6 +105,19 @@ fn punctual_shops_do_not_take_a_busy_office_for_blocked_udp() {
 }
 
 #[test]
+fn punctual_shops_wait_for_an_office_that_has_announced_its_lateness() {
+    for seed in 0..2 {
+        let mut mesh = chain(seed);
+        OFFICE.for_each(|node| mesh.pause(node, 1600 * MILLI));
+        mesh.run_for(2 * SECOND);
+
+        let churn = starve(&mut mesh, OFFICE, 2000..4000);
+        println!("late office, seed {seed}: {churn:?}");
+        assert_eq!(churn, Churn::default(), "seed {seed}");
+    }
+}
+
+#[test]
 fn no_node_is_suspected_because_an_idle_connection_was_closed() {
     let mut mesh = chain(1);
     let is_apart = |(till, office): &(usize, usize)| !mesh.is_linked(*till, *office);

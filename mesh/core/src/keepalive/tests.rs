@@ -22,6 +22,7 @@ struct Pair {
     /// Arrival times and receivers. A packet without a probe is QUIC's acknowledgement.
     in_flight: Vec<(Time, usize, Option<Probe>)>,
     packets: u32,
+    announcements: u32,
     overdue: [Option<Time>; 2],
     dead: [Option<Time>; 2],
     rng: SmallRng,
@@ -48,6 +49,7 @@ impl Pair {
             has_calls: false,
             in_flight: Vec::new(),
             packets: 0,
+            announcements: 0,
             overdue: [None; 2],
             dead: [None; 2],
             rng: SmallRng::seed_from_u64(1),
@@ -68,8 +70,12 @@ impl Pair {
             self.ends[to].received(self.now, (), 60, self.round_trip);
             match probe {
                 Some(Probe::Ping { nonce }) => self.send(1 - to, Some(Probe::Ack { nonce })),
-                Some(Probe::Ack { nonce }) => {
+                Some(probe @ Probe::Ack { nonce }) => {
                     self.ends[to].acknowledged(self.now, (), nonce);
+                    if let Some(lateness) = Announcement::read(self.now, probe) {
+                        self.announcements += 1;
+                        self.ends[to].announced((), lateness);
+                    }
                     if self.transport == Transport::Quic {
                         self.send(1 - to, None);
                     }
@@ -97,6 +103,15 @@ impl Pair {
                 }
             }
         }
+    }
+
+    /// Runs while the timers of the listener are late by `delay`.
+    fn run_late(&mut self, delay: Duration, time: Duration) {
+        let mut health = LocalHealth::default();
+        health.record(self.now, delay);
+        self.ends[1].postpone(Duration::ZERO, health);
+        self.ends[1].due = Time::ZERO;
+        self.run(time);
     }
 
     /// Cuts the line, and returns the time until both ends have given it up.
@@ -171,5 +186,33 @@ fn the_receiver_of_a_long_message_over_tcp_keeps_responding() {
             pair.now = now;
         }
         assert!(now.since(pair.now) < CONFIG.interval);
+    }
+}
+
+#[test]
+fn a_punctual_end_waits_longer_for_a_late_one_until_that_has_recovered() {
+    // The time after a cut until the punctual end gives the connection up.
+    let patience = |recovery: Duration| {
+        let mut pair = Pair::new(Transport::Quic, Duration::ZERO, false);
+        pair.run_late(SECOND, 60 * SECOND);
+        assert!((15..=16).contains(&pair.announcements), "{}", pair.announcements);
+        pair.run_late(Duration::ZERO, recovery);
+
+        let cut = pair.now;
+        pair.time_to_detect_a_cut();
+        pair.dead[0].unwrap().since(cut)
+    };
+
+    let late = patience(Duration::ZERO);
+    assert!(late > 10 * SECOND && late <= 12 * SECOND + 2 * TICK, "{late:?}");
+    assert!(patience(12 * SECOND) <= CONFIG.idle_timeout + 2 * TICK);
+}
+
+#[test]
+fn a_growing_delay_is_announced_a_few_times_and_never_on_a_metered_line() {
+    for (is_metered, announcements) in [(false, 4), (true, 0)] {
+        let mut pair = Pair::new(Transport::Quic, Duration::ZERO, is_metered);
+        (1..=30).for_each(|ticks| pair.run_late(ticks * TICK, TICK));
+        assert_eq!(pair.announcements, announcements);
     }
 }

@@ -26,7 +26,7 @@ use crate::time::Time;
 /// Maximum number of probes that this node relays for others at once.
 pub const MAX_RELAYED: usize = 1024;
 
-/// Timing and limits of probes. The timeouts grow with the round trip, and while this node is late.
+/// Timing and limits of probes. The timeouts grow with the round trip, and while either node is late.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
     /// Timeout of a direct probe, after which the node is probed through others.
@@ -68,7 +68,7 @@ pub enum Probed {
 }
 
 /// A node to monitor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub struct ProbedMember {
     /// The node.
     pub node: NodeId,
@@ -78,6 +78,8 @@ pub struct ProbedMember {
     pub is_overdue: bool,
     /// The round trip to it, as far as that is known.
     pub round_trip: Duration,
+    /// The health that it has announced.
+    pub health: LocalHealth,
 }
 
 /// An action for the driver.
@@ -107,6 +109,7 @@ struct Watch {
     /// Whether it has no connection, or one whose response is overdue.
     is_in_doubt: bool,
     round_trip: Duration,
+    health: LocalHealth,
     /// The earliest time of its next probe.
     next: Time,
     wait: Duration,
@@ -183,7 +186,7 @@ impl Prober {
                     && target != from
                     && self.relayed.len() < MAX_RELAYED
                 {
-                    let until = self.gives_up_at(now, watch.round_trip);
+                    let until = self.gives_up_at(now, watch);
                     let own = rng.random();
                     self.relayed.insert(own, Relayed { asker: from, nonce, target, until });
                     out.push(Action::Send(target, Probe::Ping { nonce: own }));
@@ -236,23 +239,26 @@ impl Prober {
         self.relayed.retain(|_, relayed| now < relayed.until);
         self.expire(now, out);
         self.probe_indirectly(now, rng, out);
-        let mut due: Vec<(Time, NodeId, bool, Duration)> = self
+        let mut due: Vec<(Time, NodeId)> = self
             .watched
             .iter()
             .filter(|(_, watch)| watch.is_in_doubt && !watch.asking && watch.next <= now)
-            .map(|(node, watch)| (watch.next, *node, watch.linked, watch.round_trip))
+            .map(|(node, watch)| (watch.next, *node))
             .collect();
         due.sort_unstable();
         due.truncate(self.config.at_once.saturating_sub(self.asked.len()));
-        for (_, target, linked, round_trip) in due {
-            if let Some(watch) = self.watched.get_mut(&target) {
-                watch.asking = true;
-                watch.next = now.plus(watch.wait);
-            }
+        for (_, target) in due {
+            let Some(watch) = self.watched.get_mut(&target) else { continue };
+            watch.asking = true;
+            watch.next = now.plus(watch.wait);
+
+            let watch = &self.watched[&target];
             let nonce = rng.random();
-            let patience = self.health.stretch(self.config.patience) + round_trip;
+            let linked = watch.linked;
+            let health = self.health.or_worse(watch.health);
+            let patience = health.stretch(self.config.patience) + watch.round_trip;
             let indirect = if linked { now.plus(patience) } else { now };
-            let until = self.gives_up_at(now, round_trip);
+            let until = self.gives_up_at(now, watch);
             let asked = Asked { target, indirect: Some(indirect), relays: Vec::new(), until };
             self.asked.insert(nonce, asked);
             if linked {
@@ -273,8 +279,9 @@ impl Prober {
         watched.chain(asked).chain(relayed).min().unwrap_or(Time::NEVER)
     }
 
-    fn gives_up_at(&self, now: Time, round_trip: Duration) -> Time {
-        now.plus(line::timeout(self.health.stretch(self.config.give_up), round_trip))
+    fn gives_up_at(&self, now: Time, watch: &Watch) -> Time {
+        let base = self.health.or_worse(watch.health).stretch(self.config.give_up);
+        now.plus(line::timeout(base, watch.round_trip))
     }
 
     fn update_members(&mut self, now: Time, members: &[ProbedMember], out: &mut Vec<Action>) {
@@ -283,17 +290,19 @@ impl Prober {
             members.iter().map(|member| (member.node, member)).collect();
         self.watched.retain(|node, _| known.contains_key(node));
         self.asked.retain(|_, asked| known.contains_key(&asked.target));
-        for (node, &ProbedMember { linked, is_overdue, round_trip, .. }) in known {
+        for (node, &ProbedMember { linked, is_overdue, round_trip, health, .. }) in known {
             let watch = self.watched.entry(node).or_insert_with(|| Watch {
                 linked,
                 is_in_doubt: false,
                 round_trip,
+                health,
                 next: now,
                 wait: again,
                 found: Probed::Direct,
                 asking: false,
             });
             (watch.is_in_doubt, watch.round_trip) = (!linked || is_overdue, round_trip);
+            watch.health = health;
             if watch.linked != linked {
                 (watch.linked, watch.next, watch.wait) = (linked, now, again);
                 if linked && watch.found != Probed::Direct {

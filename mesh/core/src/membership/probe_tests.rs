@@ -16,7 +16,13 @@ fn id(number: usize) -> NodeId {
 }
 
 fn member(node: NodeId, linked: bool) -> ProbedMember {
-    ProbedMember { node, linked, is_overdue: false, round_trip: Duration::ZERO }
+    ProbedMember {
+        node,
+        linked,
+        is_overdue: false,
+        round_trip: Duration::ZERO,
+        health: LocalHealth::default(),
+    }
 }
 
 fn number(id: NodeId) -> usize {

@@ -14,7 +14,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::{Dialled, MeshNode, Output};
 use crate::cells::CellPlan;
 use crate::keepalive::ONE_WAY;
-use crate::line::{self, Transport};
+use crate::line::Transport;
 use crate::membership::Evidence;
 use crate::redial::{DialTarget, DuplicateConnection, by_preference, superfluous};
 use crate::time::Time;
@@ -450,7 +450,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Marks the QUIC connections to a peer that have not caught up with TCP in time.
     fn judge_quic(&mut self, now: Time, peer: NodeId) {
-        let wait = line::timeout(self.health.stretch(BLOCKED_AFTER), self.longest_round_trip(peer));
+        let wait = self.timeout(peer, self.health_with(peer).stretch(BLOCKED_AFTER));
         self.connections.change_quic(peer, |quic| {
             quic.is_blocked |= quic.outrun.is_some_and(|since| now >= since.plus(wait));
         });

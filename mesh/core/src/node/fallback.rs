@@ -211,11 +211,11 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.fallback.waiting.entry(dial.target.clone()).or_insert(now.plus(wait));
     }
 
-    /// Dials a peer over TCP, if its QUIC connections have stalled. An overloaded node first waits for them to recover.
+    /// Dials a peer over TCP, if its QUIC connections have stalled. If either end is overloaded, they get time to recover.
     pub(super) fn fall_back(&mut self, now: Time, peer: NodeId) {
-        let own =
-            if self.health.is_late() { self.health.stretch(HEAD_START) } else { Duration::ZERO };
-        let wait = own.max(self.fallback.patience(now, peer));
+        let health = self.health_with(peer);
+        let recovery = if health.is_late() { health.stretch(HEAD_START) } else { Duration::ZERO };
+        let wait = recovery.max(self.fallback.patience(now, peer));
         let has_tcp =
             self.addresses().addresses(peer).iter().any(|at| Transport::Tcp.is_offered_at(at));
         if has_tcp && self.may_redial(peer) {

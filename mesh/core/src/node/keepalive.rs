@@ -8,6 +8,7 @@ use wattle_contracts::id::NodeId;
 use super::{Host, MeshNode, Output};
 use crate::keepalive::Action;
 use crate::line;
+use crate::local_health::LocalHealth;
 use crate::time::Time;
 
 impl<C: Copy + Ord> MeshNode<C> {
@@ -44,6 +45,17 @@ impl<C: Copy + Ord> MeshNode<C> {
         let open = self.connections.ids(node).map(|id| self.keepalive.round_trip(id));
         let last = self.membership.node(node).and_then(|known| known.round_trip());
         open.chain(last).chain(self.round_trip(node)).max().unwrap_or_default()
+    }
+
+    /// The worst health that `node` has announced on any connection.
+    pub(super) fn announced_health(&self, node: NodeId) -> LocalHealth {
+        let announced = self.connections.ids(node).map(|id| self.keepalive.peer_health(id));
+        announced.fold(LocalHealth::default(), LocalHealth::or_worse)
+    }
+
+    /// The health by which the silence of `node` is judged: that of the end which is later.
+    pub(super) fn health_with(&self, node: NodeId) -> LocalHealth {
+        self.health.or_worse(self.announced_health(node))
     }
 
     /// Whether no connection to a peer responds in time.

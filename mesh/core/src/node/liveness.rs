@@ -10,7 +10,7 @@ use wattle_contracts::signed_statement::SignedStatement;
 
 use super::{MeshNode, Output, Statements};
 use crate::keepalive::ONE_WAY;
-use crate::local_health::LocalHealth;
+use crate::local_health::{Announcement, LocalHealth};
 use crate::membership::probe::{Action, Config, ProbedMember, Prober};
 use crate::membership::reach::{ReachReport, Reporter};
 use crate::membership::{self, Evidence, LEFT, MemberState, MembershipChange, NodeStatus};
@@ -141,6 +141,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         {
             return self.evidence(now, Evidence::RoundTrip(from, took));
         }
+        if let Some(lateness) = Announcement::read(now, probe) {
+            return self.keepalive.announced(connection, lateness);
+        }
         if probe == ONE_WAY {
             return;
         }
@@ -261,6 +264,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             linked: node.is_linked(),
             is_overdue: self.is_overdue(node.id()),
             round_trip: self.longest_round_trip(node.id()),
+            health: self.announced_health(node.id()),
         };
         let members: Vec<ProbedMember> = here.map(member).collect();
         // A leaf reaches only a few of a hub's peers, and a metered peer would pay for the probes.
