@@ -60,22 +60,25 @@ impl Listener {
         if let Poll::Ready(event) = self.addresses.poll(cx) {
             return Poll::Ready(event);
         }
-        Poll::Ready(match ready!(self.arrivals.poll_next_unpin(cx)) {
-            Some(incoming) => self.on_arrival(incoming),
-            None => TransportEvent::ListenerClosed { listener_id: self.id, reason: Ok(()) },
-        })
-    }
+        let Some(incoming) = ready!(self.arrivals.poll_next_unpin(cx)) else {
+            let closed = TransportEvent::ListenerClosed { listener_id: self.id, reason: Ok(()) };
+            return Poll::Ready(closed);
+        };
 
-    fn on_arrival(&self, incoming: Incoming) -> Event {
-        let (listener_id, remote) = (self.id, incoming.remote_address());
+        let remote = incoming.remote_address();
         match incoming.accept_with(self.settings.with(remote).server.clone()) {
-            Ok(connecting) => TransportEvent::Incoming {
-                listener_id,
+            Ok(connecting) => Poll::Ready(TransportEvent::Incoming {
+                listener_id: self.id,
                 upgrade: handshake(connecting, self.settings.handshake_timeout),
                 local_addr: multiaddr(self.addresses.bound()),
                 send_back_addr: multiaddr(remote),
-            },
-            Err(error) => TransportEvent::ListenerError { listener_id, error: error.into() },
+            }),
+            // The listener is sound. Anybody can send such a packet, and a late response to an abandoned dial is one.
+            Err(error) => {
+                tracing::debug!(%remote, %error, "a packet begins no valid connection");
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
         }
     }
 }
