@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::record::ReplicationMode;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::stores::LISTEN_TIME;
 use wattle_node_api::Findings;
 use wattle_node_providers::backends::repair_files;
 use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, note_damage};
@@ -103,8 +102,7 @@ impl StoreAdmin {
         let replicas = self.providers.replicas();
         let own = || replicas.statuses().into_iter().find(|one| one.storage == store);
         if replicas.has(&store) {
-            // A node that has just started takes all others for unreachable.
-            sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
+            self.until_nodes_are_heard().await;
         }
 
         let turn = self.repair.lock().await;

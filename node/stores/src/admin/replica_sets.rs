@@ -16,7 +16,7 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance, Sto
 use wattle_mesh_core::consensus::KnownNode;
 use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_core::stores::{Candidates, earlier_declarations};
+use wattle_mesh_core::stores::{Candidates, LISTEN_TIME, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{
     DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, REPLICAS_ARE_UNKNOWN, ReplicaRole, ReplicaSet,
@@ -77,6 +77,11 @@ impl Group<'_> {
 }
 
 impl StoreAdmin {
+    /// Waits if this node has just started, since it then takes all others for unreachable.
+    pub(super) async fn until_nodes_are_heard(&self) {
+        sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
+    }
+
     /// The declared stores that `query` selects, of those that are elected or replicated.
     pub async fn declared_stores(&self, query: &StoresQuery) -> Vec<DeclaredStore> {
         let is_wanted = |StoreInstance { store, site }: &StoreInstance| {

@@ -10,7 +10,7 @@ use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::FULL_LINE_SILENCE;
-use wattle_mesh_core::stores::{LISTEN_TIME, StoreHold, declaration};
+use wattle_mesh_core::stores::{StoreHold, declaration};
 use wattle_node_api::{ContinueWith, NODE_IS_REVOKED, ReplicaSet};
 
 use super::StoreAdmin;
@@ -100,8 +100,7 @@ impl StoreAdmin {
 
     /// The replicas of `instance`, once none of them has a leader.
     async fn until_leaderless(&self, instance: &StoreInstance) -> Result<ReplicaSet> {
-        // A node that has just started takes all others for unreachable.
-        sleep(LISTEN_TIME.saturating_sub(self.state.uptime())).await;
+        self.until_nodes_are_heard().await;
         let until = Instant::now() + STEP_DOWN_TIME;
         loop {
             let set = self.majority_set(instance).await?;
