@@ -107,6 +107,7 @@ impl Replica {
 
     /// Begins or ends batches, and passes one that is due to Raft. It precedes [`Self::process_ready`].
     pub(super) fn advance_batches(&mut self, now: Time) {
+        self.forget_acknowledged();
         let spare = self.spare_tiebreaker(now);
         match (&self.batching.batches, spare) {
             (Some(batches), Some(to)) if batches.to == to && !batches.is_overdue(now) => {}
@@ -148,8 +149,11 @@ impl Replica {
         let is_waiting = batched.is_some_and(|id| self.last_sent(id) != Some(commit));
         let is_told = self.batching.slept_at == Some(commit);
         for member in self.others() {
-            if batched != Some(member.id) || !(is_waiting || is_told) {
+            if batched != Some(member.id) {
                 self.send((member.node, member.id), Body::Sleep { term, commit });
+            } else if !is_waiting && !is_told {
+                // A late node would ignore `Sleep`, if it reads that together with the last batch.
+                self.send((member.node, member.id), Body::Rest { term, commit, is_idle: true });
             }
         }
 
@@ -172,8 +176,7 @@ impl Replica {
         let is_idle = self.is_idle(now) && sent == last && commit == last;
         let Some(batches) = &mut self.batching.batches else { return };
 
-        let oldest = batches.unacknowledged.filter(|(index, _)| *index > matched);
-        batches.unacknowledged = oldest.or((sent > matched).then_some((sent, now)));
+        batches.unacknowledged = batches.unacknowledged.or((sent > matched).then_some((sent, now)));
         let oldest = batches.uncommitted.filter(|(index, _)| *index > commit);
         batches.uncommitted = oldest.or((last > commit).then_some((commit + 1, now)));
 
@@ -190,6 +193,14 @@ impl Replica {
             self.batching.slept_at = is_idle.then_some(commit);
             let term = self.raft.raft.term;
             self.send((to.node, to.id), Body::Rest { term, commit: commit.min(sent), is_idle });
+        }
+    }
+
+    fn forget_acknowledged(&mut self) {
+        let Some(to) = self.batching.batches.as_ref().map(|batches| batches.to.id) else { return };
+        let matched = self.matched(to);
+        if let Some(batches) = &mut self.batching.batches {
+            batches.unacknowledged.take_if(|(index, _)| *index <= matched);
         }
     }
 

@@ -200,7 +200,7 @@ impl Replica {
             AppendResponse | HeartbeatResponse
                 if message.term == term && self.matched(from) >= last.index => {}
             AppendResponse | HeartbeatResponse
-                if self.is_leader() && self.batching.is_for(from) => {}
+                if message.term == term && self.is_leader() && self.batching.is_for(from) => {}
             AppendResponse | HeartbeatResponse
                 if self.membership.get(from).is_some() && self.is_leader() =>
             {

@@ -1,7 +1,7 @@
 //! Two replicas and a tiebreaker, which gets batches while they don't need it.
 
-use wattle_contracts::consensus::RaftKind;
-use wattle_mesh_core::consensus::BATCH_DELAY;
+use wattle_contracts::consensus::{RaftKind, RaftMessage};
+use wattle_mesh_core::consensus::{BATCH_DELAY, Meta};
 
 use super::*;
 
@@ -63,12 +63,15 @@ impl Group {
         last(&self.nodes[0]) - last(&self.nodes[2])
     }
 
-    /// Takes the messages for the tiebreaker.
-    fn held_for_last(&mut self) -> Vec<Message> {
-        let [leader, _, last] = self.nodes.each_ref().map(|node| node.replica.meta());
-        let message =
-            |body| Message { lineage: leader.lineage, from: leader.id, to: last.id, body };
-        self.to_last.drain(..).map(message).collect()
+    /// Ends the pause of the tiebreaker, which reads all that the leader has sent before its next poll.
+    fn resume_late_tiebreaker(&mut self) {
+        let [leader, _, last] = &mut self.nodes;
+        let Meta { lineage, id: from, .. } = *leader.replica.meta();
+        for body in self.to_last.drain(..) {
+            let message = Message { lineage, from, to: last.replica.meta().id, body };
+            last.replica.handle_message(self.now, leader.id, message);
+        }
+        self.paused = None;
     }
 
     fn sent(&self, kind: RaftKind) -> usize {
@@ -283,11 +286,7 @@ fn a_late_tiebreaker_gets_three_reminders_and_no_heartbeats() {
     assert_eq!((group.sent(RaftKind::Append), group.sent(RaftKind::Heartbeat)), (4, 0));
 
     // Nothing was lost: its node was only slow.
-    let (leader, now) = (group.nodes[0].id, group.now);
-    for message in group.held_for_last() {
-        group.nodes[2].replica.handle_message(now, leader, message);
-    }
-    group.paused = None;
+    group.resume_late_tiebreaker();
     group.run_for_a_minute();
     assert_eq!((group.lag(), &group.to_last[..]), (0, &[][..]));
     assert!(
@@ -323,4 +322,39 @@ fn a_tiebreaker_catches_up_after_more_lost_batches_than_may_be_in_flight() {
     group.paused = None;
     group.run_for(Duration::from_secs(1));
     assert_eq!(group.lag(), 0);
+}
+
+#[test]
+fn a_tiebreaker_that_reads_a_batch_only_after_the_store_sleeps_learns_of_its_commit() {
+    let mut group = Group::shop(true);
+    group.paused = Some(2);
+    group.nodes[0].replica.propose(group.now, 1, Bytes::from_static(&[1, 2]));
+    group.poll(0);
+    group.nodes[0].replica.hurry_batch(group.now);
+    group.poll(0);
+    group.run_for(Duration::from_millis(1500));
+
+    group.resume_late_tiebreaker();
+    group.run_for(5 * STEP);
+    assert_eq!(group.values(), [2; 3]);
+}
+
+#[test]
+fn a_sleeping_leader_wakes_if_its_batch_meets_a_later_term() {
+    let mut group = Group::shop(true);
+    group.sell();
+    group.paused = Some(2);
+    group.run_for(BATCH_DELAY + STEP);
+
+    let Some(Body::Raft(batch)) = group.to_last.first().cloned() else { panic!("no batch") };
+    let (kind, term) = (RaftKind::AppendResponse, batch.term + 1);
+    let body = Body::Raft(RaftMessage { kind, term, entries: Vec::new(), ..batch });
+    let [leader, _, last] = &mut group.nodes;
+    let Meta { lineage, id: to, .. } = *leader.replica.meta();
+    let message = Message { lineage, from: last.replica.meta().id, to, body };
+    leader.replica.handle_message(group.now, last.id, message);
+    assert!(!leader.replica.is_leader());
+
+    group.run_for(Duration::from_secs(3));
+    assert!(group.nodes.iter().any(|node| node.replica.is_leader()));
 }
