@@ -196,8 +196,7 @@ impl Replica {
         let verifying = if may_verify { self.verifier.deadline() } else { Time::NEVER };
         let leading = self.members.deadline().min(verifying).min(self.batching.deadline());
         let leading = if self.is_leader() { leading } else { Time::NEVER };
-        let writing = self.watchdog.deadline(self.timing.health());
-        self.timing.deadline().min(self.data.deadline()).min(writing).min(leading)
+        self.timing.deadline().min(self.data.deadline()).min(self.watchdog.deadline()).min(leading)
     }
 
     /// The state that is saved, or is being saved.

@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use wattle_contracts::consensus::{Body, Member, Position, RaftKind, RaftMessage};
 
 use super::{Cause, Replica, Standing, convert};
-use crate::local_health::LocalHealth;
+use crate::local_health;
 use crate::time::Time;
 
 const TICK: Duration = Duration::from_millis(50);
@@ -27,8 +27,11 @@ const MAX_DOUBLINGS: u32 = 3;
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// The time for which a leader waits instead for a tiebreaker whose node is alive. Its messages may queue on a full line, and a
-/// new tenure would only send the same load again.
+/// new tenure would only send the same load again. A leader that is late itself waits as long for any such member.
 pub const FULL_LINE_SILENCE: Duration = Duration::from_secs(20);
+
+/// The time after a late poll for which the replica counts as late. An overloaded node is punctual now and then.
+const LATENESS_LASTS: Duration = Duration::from_secs(5);
 
 /// The time without requests after which the store sleeps.
 const IDLE_TIME: Duration = Duration::from_secs(1);
@@ -56,9 +59,9 @@ pub(super) struct Timing {
     doublings: u32,
     /// Whether a replica with a shorter log has asked for this one's vote since it last had a leader.
     is_needed: bool,
-    /// The time at which the next poll is due, and the delay of recent ones.
+    /// The time at which the next poll is due, and until which an earlier delay counts.
     poll_due: Time,
-    health: LocalHealth,
+    late_until: Time,
 }
 
 impl Timing {
@@ -74,7 +77,7 @@ impl Timing {
             doublings: 0,
             is_needed: false,
             poll_due: Time::NEVER,
-            health: LocalHealth::default(),
+            late_until: Time::ZERO,
         }
     }
 
@@ -93,15 +96,17 @@ impl Timing {
 
     /// Notes the delay of a poll. A driver that is late for its timers is also late in reporting responses and writes.
     pub(super) fn note_poll(&mut self, now: Time) {
-        self.health.record(now, now.since(self.poll_due));
+        if now.since(self.poll_due) > local_health::TOLERANCE {
+            self.late_until = now.plus(LATENESS_LASTS);
+        }
     }
 
     pub(super) fn expect_poll(&mut self, at: Time) {
         self.poll_due = at;
     }
 
-    pub(super) fn health(&self) -> LocalHealth {
-        self.health
+    pub(super) fn is_late(&self, now: Time) -> bool {
+        now < self.late_until
     }
 
     pub(super) fn deadline(&self) -> Time {
@@ -146,18 +151,13 @@ impl Replica {
     /// Whether it has a majority, or may have one once it has caught up with its messages, or the line to its tiebreaker has
     /// drained.
     fn expects_quorum(&self, now: Time) -> bool {
-        let is_behind_full_line = |one: &Member| {
-            one.is_tiebreaker
+        let may_be_queued = |one: &Member| {
+            (one.is_tiebreaker || self.timing.is_late(now))
                 && !self.members.lost.contains(&one.id)
                 && self.wait_for(now, one.id) < FULL_LINE_SILENCE
                 && self.members.placement().is_some_and(|known| known.is_alive(one.node))
         };
-        let patience = self.timing.health.stretch(SILENCE);
-        let counts = |one: &&Member| {
-            one.id == self.meta.id
-                || self.wait_for(now, one.id) < patience
-                || is_behind_full_line(one)
-        };
+        let counts = |one: &&Member| self.is_responsive(now, one.id) || may_be_queued(one);
         2 * self.membership.voters().filter(counts).count() > self.membership.voters().count()
     }
 

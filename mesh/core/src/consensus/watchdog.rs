@@ -1,18 +1,21 @@
 //! Notices a disk that hangs. A hang is no error, and heartbeats need no disk, so Raft would keep such a leader forever.
 //!
 //! Each write has a deadline. A request may hang before it has proposed anything, so a leader whose callers keep waiting
-//! makes a write of its own. A node that lacks the processor is slow to learn that a write has ended, so its deadlines grow.
+//! makes a write of its own. A node that lacks the processor is slow to learn that a write has ended, so it waits longer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Cause, Output, Replica, Work};
-use crate::local_health::LocalHealth;
 use crate::time::Time;
 
 /// The time for a write, and the rate in bytes per second at which a large one gets more.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const SLOWEST_DISK: usize = 2 << 20;
+
+/// The further time for a write while this node is late, and the interval at which a slow write has that measured.
+const OVERLOAD_GRACE: Duration = Duration::from_secs(25);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time for which callers wait, and nothing is written, before the disk is probed.
 const PROBE_DELAY: Duration = Duration::from_secs(2);
@@ -28,6 +31,7 @@ pub(super) struct Watchdog {
     unflushed_bytes: usize,
     /// The first and the last sign of waiting callers since the last write.
     doubt: Option<(Time, Time)>,
+    checked: Time,
     is_stalled: bool,
 }
 
@@ -36,12 +40,15 @@ impl Watchdog {
         self.is_stalled.then_some("its disk does not respond: check or replace it")
     }
 
-    pub(super) fn deadline(&self, health: LocalHealth) -> Time {
-        if self.is_stalled {
-            Time::NEVER
-        } else {
-            self.due().plus(health.stretch(TIMEOUT) - TIMEOUT)
+    /// The time of the next check. A few precede the deadline of a write, since one punctual timer may be luck.
+    pub(super) fn deadline(&self) -> Time {
+        let due = self.due();
+        if self.is_stalled || due == Time::NEVER {
+            return Time::NEVER;
         }
+        let left = due.since(self.checked);
+        let pause = left.saturating_sub(3 * CHECK_INTERVAL).max(CHECK_INTERVAL);
+        self.checked.plus(if left.is_zero() { pause } else { pause.min(left) })
     }
 
     pub(super) fn note_written(&mut self, number: u64) {
@@ -113,9 +120,10 @@ impl Replica {
 
     /// Passes the leadership on if a write is overdue, and the other voters can do without this one.
     pub(super) fn watch_disk(&mut self, now: Time) {
-        // Lateness excuses no write that was overdue before.
-        let is_stalled = self.watchdog.deadline(self.timing.health()) <= now
-            || self.watchdog.is_stalled && self.watchdog.due() <= now;
+        let is_excused = self.timing.is_late(now) && !self.watchdog.is_stalled;
+        let grace = if is_excused { OVERLOAD_GRACE } else { Duration::ZERO };
+        let is_stalled = self.watchdog.due().plus(grace) <= now;
+        self.watchdog.checked = now;
         let was_stalled = std::mem::replace(&mut self.watchdog.is_stalled, is_stalled);
         if !is_stalled || !self.is_leader() {
             return;

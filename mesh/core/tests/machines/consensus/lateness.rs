@@ -27,14 +27,14 @@ const DELAYS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(500), Duration::from_secs(2)];
 
 #[test]
-fn a_late_leader_waits_up_to_four_times_as_long_for_its_majority() {
+fn a_late_leader_waits_longer_for_members_whose_nodes_are_alive() {
     let seconds = DELAYS.map(|delay| patience(delay, true, |replica| !replica.is_leader()));
-    assert!(matches!(seconds, [2, 4, 8..=10]), "{seconds:?}");
+    assert!(matches!(seconds, [2, 20, 20..=22]), "{seconds:?}");
 }
 
 #[test]
-fn a_late_replica_waits_up_to_four_times_as_long_for_its_disk() {
+fn a_late_replica_waits_longer_for_its_disk() {
     let has_problem = |replica: &Replica| replica.status().unwrap().problem.is_some();
     let seconds = DELAYS.map(|delay| patience(delay, false, has_problem));
-    assert!(matches!(seconds, [5, 10, 20..=22]), "{seconds:?}");
+    assert!(matches!(seconds, [5, 30, 30..=32]), "{seconds:?}");
 }
