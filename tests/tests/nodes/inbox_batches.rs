@@ -165,8 +165,9 @@ async fn a_handler_sees_nothing_that_an_earlier_one_has_left_on_the_connection()
     has_booked(&node, "books", "a 0 b").await;
 }
 
-/// Starts a shop whose messages go to the second node, while the third serves their inbox and runs the handler too.
-async fn start_apart(mesh: &TestMesh) -> [TestNode; 3] {
+#[tokio::test]
+async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
+    let mesh = TestMesh::new().await;
     let [shop, front, back] =
         Up::start_all(["shop", "front", "back"].map(|it| mesh.node(it))).await;
     meet(&[&shop, &front, &back], PATIENCE).await;
@@ -175,7 +176,7 @@ async fn start_apart(mesh: &TestMesh) -> [TestNode; 3] {
             format!("wasm = \"clerk.wasm\"\non = {{ name = {names} }}\nreplicas = \"all\"");
         let manifest = ManifestText::new(MANIFEST).with("wasm = \"OFFICE.wasm\"", &placed);
         let manifest = manifest.on("component.till", "shop").on("provider.shop", "shop");
-        let manifest = manifest.on("provider.books", "back").write(mesh, "chain.toml").await;
+        let manifest = manifest.on("provider.books", "back").write(&mesh, "chain.toml").await;
         shop.run(&manifest, "chain/till", &shop).await;
         shop.sees_running("chain/office", nodes).await;
     };
@@ -186,13 +187,6 @@ async fn start_apart(mesh: &TestMesh) -> [TestNode; 3] {
     publish(&shop, &[book("first")]).await;
     counts(&[&front], "messages_handled").await;
     run_handler_on(r#"["front", "back"]"#, &[&front, &back]).await;
-    [shop, front, back]
-}
-
-#[tokio::test]
-async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
-    let mesh = TestMesh::new().await;
-    let [shop, _front, back] = start_apart(&mesh).await;
 
     let sales: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     publish(&shop, &sales.iter().map(|sale| book(sale)).collect::<Vec<_>>()).await;
@@ -203,31 +197,4 @@ async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
     })
     .await;
     counts(&[&back], "messages_handled").await;
-}
-
-#[tokio::test]
-async fn single_messages_move_to_the_node_of_their_inbox_if_they_are_slow() {
-    let mesh = TestMesh::new().await;
-    let [shop, _front, back] = start_apart(&mesh).await;
-
-    // Each takes longer than the last, so that one is slow on any machine.
-    let mut expected = String::from("first");
-    for rows in (0..10).map(|doublings| 100_000 << doublings) {
-        let counting = format!(
-            "INSERT INTO booked WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {rows}) \
-             SELECT count(*) FROM n"
-        );
-        publish(&shop, &[counting]).await;
-        expected += &format!(" {rows}");
-        eventually("each is booked once, and in order", PATIENCE, async || {
-            let found = sql(&shop, "books", BOOKED).await;
-            holds(found == expected, found)
-        })
-        .await;
-
-        if back.metrics().await.counter("messages_handled") > 0 {
-            return;
-        }
-    }
-    panic!("all messages went to the first node");
 }

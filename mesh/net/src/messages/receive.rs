@@ -15,9 +15,9 @@ use wattle_contracts::message::{
 };
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Arrival, Conditions, Delivered, Handling, Inbox, Next, OriginRefusal, Pass, Provenance,
-    Refused, Turn, TurnRequest, Turns, WRAPPED_DELIVERY_FUNCTION, check_delivery,
-    inbox_to_refer_to, is_from_publisher, is_passed_on,
+    Arrival, Conditions, Handling, Inbox, Next, OriginRefusal, Pass, Provenance, Refused, Turn,
+    TurnRequest, Turns, WRAPPED_DELIVERY_FUNCTION, check_delivery, inbox_to_refer_to,
+    is_from_publisher, is_passed_on,
 };
 
 use super::counts::one_more;
@@ -75,12 +75,9 @@ impl Messenger {
         }
         let signed = delivery.proof;
         let group = delivery.group.clone();
-        let arrived = self.now();
         let reply = self.reply_to(header, delivery, pass).await?;
-        let is_metered = self.inner.mesh.is_metered(from);
-        let delivered = Delivered { reply: &reply, took: self.now().since(arrived), is_metered };
         // An earlier version refuses bytes after a receipt, and does not use this function.
-        let referral = self.referral(&header.route.target, &group, delivered);
+        let referral = self.referral(&header.route.target, &group, &reply);
         let referral = referral.filter(|_| header.route.function == WRAPPED_DELIVERY_FUNCTION);
         let receipt = match signed.filter(|_| is_passed_on(header)) {
             Some(signed) => Receipt::signed(reply, self.inner.mesh.key(), &signed),
@@ -93,15 +90,15 @@ impl Messenger {
         encoded.map(Bytes::from).map_err(malformed)
     }
 
-    /// The node to which the sender should send its further messages.
+    /// The node to which the sender should send its backlog after `reply`.
     pub(super) fn referral(
         &self,
         component: &ComponentId,
         group: &Group,
-        delivered: Delivered<'_>,
+        reply: &DeliveryReply,
     ) -> Option<NodeId> {
         let handler = &self.inner.handler;
-        handler.serving_node(&inbox_to_refer_to(&handler.desired(), component, group, delivered)?)
+        handler.serving_node(&inbox_to_refer_to(&handler.desired(), component, group, reply)?)
     }
 
     async fn reply_to(

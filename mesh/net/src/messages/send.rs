@@ -14,9 +14,9 @@ use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Envelope,
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::outbox::{
-    Action, Bodies, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, Delivered,
-    EXPIRY_CHECK_INTERVAL, LogName, MAX_DELIVERED_BODY, Order, QUESTION_TIMEOUT, SendOutcome,
-    Sending, Settled, Unfit, WRAPPED_DELIVERY_FUNCTION, check_delivery,
+    Action, Bodies, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
+    LogName, MAX_DELIVERED_BODY, Order, QUESTION_TIMEOUT, SendOutcome, Sending, Settled, Unfit,
+    WRAPPED_DELIVERY_FUNCTION, check_delivery,
 };
 
 use super::Messenger;
@@ -190,11 +190,8 @@ impl Messenger {
             }
 
             let publisher = delivery.remembered_as();
-            let begun = self.now();
             let reply = self.receive(component.clone(), delivery, trace).await;
-            let took = self.now().since(begun);
-            let answered =
-                reply.as_ref().ok().map(|reply| Delivered { reply, took, is_metered: false });
+            let answered = reply.as_ref().ok();
             self.refer(
                 sending,
                 answered.and_then(|it| self.referral(&component, &sending.group, it)),

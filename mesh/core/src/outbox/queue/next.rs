@@ -188,7 +188,7 @@ impl Queue {
                 (self.node, self.away, self.stalled_since) = (next, None, None);
                 self.refers_from = now.plus(REFERRAL_PAUSE);
             } else if referral.is_some() {
-                (self.node, self.away, self.stalled_since) = (referral, None, None);
+                (self.node, self.away) = (referral, None);
             }
             return self.node;
         }

@@ -4,7 +4,6 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::message::DeliveryStop;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::outbox::Delivered;
 
 use super::*;
 
@@ -114,25 +113,5 @@ fn other_subjects_wait_for_a_delivery_in_flight_unless_it_is_slow() {
         }
         let nodes: Vec<_> = sender.begin(10_000).iter().map(|sending| sending.node).collect();
         assert_eq!(nodes, if is_slow { vec![NEAREST] } else { vec![LEADER; 2] });
-    }
-}
-
-#[test]
-fn a_receiver_refers_a_backlog_and_on_a_free_line_also_a_slow_delivery() {
-    let busy = || Some(DeliveryStop::Busy(Reason::Outage.with("the database is locked")));
-    for (handled, stopped, millis, is_metered, refers) in [
-        (7, None, 249, false, false),
-        (8, None, 1, true, true),
-        (1, None, 250, false, true),
-        (1, None, 5000, true, false),
-        (0, busy(), 5000, false, true),
-        (8, busy(), 1, false, false),
-        (0, Some(DeliveryStop::Busy("too many calls".into())), 5000, false, false),
-        (8, Some(DeliveryStop::Failed("it has trapped".into())), 5000, false, false),
-    ] {
-        let reply = DeliveryReply { handled, stopped };
-        let delivered =
-            Delivered { reply: &reply, took: Duration::from_millis(millis), is_metered };
-        assert_eq!(delivered.deserves_referral(), refers, "{delivered:?}");
     }
 }
