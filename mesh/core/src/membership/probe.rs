@@ -252,7 +252,7 @@ impl Prober {
             watch.asking = true;
             watch.next = now.plus(watch.wait);
 
-            let watch = &self.watched[&target];
+            let Some(watch) = self.watched.get(&target) else { continue };
             let nonce = rng.random();
             let linked = watch.linked;
             let health = self.health.or_worse(watch.health);
