@@ -347,7 +347,8 @@ fn a_sleeping_leader_wakes_if_its_batch_meets_a_later_term() {
     group.run_for(BATCH_DELAY + STEP);
 
     let Some(Body::Raft(batch)) = group.to_last.first().cloned() else { panic!("no batch") };
-    let (kind, term) = (RaftKind::AppendResponse, batch.term + 1);
+    let kind = RaftKind::AppendResponse;
+    let term = batch.term + 1;
     let body = Body::Raft(RaftMessage { kind, term, entries: Vec::new(), ..batch });
     let [leader, _, last] = &mut group.nodes;
     let Meta { lineage, id: to, .. } = *leader.replica.meta();
