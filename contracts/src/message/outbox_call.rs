@@ -145,10 +145,10 @@ impl MessageTime {
 }
 
 impl From<SqlError> for OutboxError {
-    fn from(SqlError { kind, why }: SqlError) -> Self {
-        let why = format!("the outbox's database failed: {why}");
-        match kind {
-            SqlErrorKind::Unavailable | SqlErrorKind::Busy => Self::Unavailable(why),
+    fn from(error: SqlError) -> Self {
+        let why = format!("the outbox's database failed: {error}");
+        match error.kind {
+            _ if error.is_temporary() => Self::Unavailable(why),
             SqlErrorKind::Refused => PublishError::NotAllowed(why).into(),
             _ => PublishError::Other(why).into(),
         }

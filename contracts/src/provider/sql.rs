@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::SqlCounters;
 use crate::call::{CallError, ErrorKind};
 use crate::id::NodeId;
+use crate::wire::reasons::Reason;
 
 /// An operation on a database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -184,6 +185,15 @@ impl SqlError {
             "the transaction is over and was rolled back: one of its statements failed, it was \
              open for too long, or the caller's node was unreachable; begin another one",
         )
+    }
+
+    /// Whether the database's state is the cause, and not the statements, so that they may succeed when they are repeated.
+    pub fn is_temporary(&self) -> bool {
+        match self.kind {
+            SqlErrorKind::Unavailable | SqlErrorKind::Busy => true,
+            SqlErrorKind::RolledBack => Reason::LeaderChanged.matches(&self.why),
+            _ => false,
+        }
     }
 
     fn too_large(why: String) -> Self {

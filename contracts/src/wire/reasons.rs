@@ -58,6 +58,8 @@ pub enum Reason<'a> {
     NoQuorum,
     /// A replica has stopped leading, so the request can be sent to the next leader.
     NotLeading,
+    /// A transaction was rolled back only because its replica has stopped leading.
+    LeaderChanged,
     /// A replicated store serves, and needs an operator.
     Degraded,
     /// The detail of [`Reason::Degraded`] from a replica that can't write its log.
@@ -132,6 +134,9 @@ impl fmt::Display for Reason<'_> {
             Self::NotLeading => f.write_str(
                 "the store's leader is changing, and the request was not executed: try again",
             ),
+            Self::LeaderChanged => f.write_str(
+                "the store's leader changed, so the transaction was rolled back: begin another one",
+            ),
             Self::Degraded => f.write_str("degraded: "),
             Self::LogFailed => f.write_str("the replica can't keep its log: "),
             Self::Migrating => f.write_str("migrating: "),
@@ -171,6 +176,7 @@ impl Reason<'_> {
             | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
             Self::Migrated
+            | Self::LeaderChanged
             | Self::UnknownKey
             | Self::NotSubscribed
             | Self::ProgramUnhealthy
@@ -278,6 +284,11 @@ mod tests {
             (Reason::HostFailed(&target), "x", "`shop/web`: x"),
             (Reason::NodeFailed(node), "x", node_failed.as_str()),
             (Reason::Outage, "x", "a dependency is unavailable: x"),
+            (
+                Reason::LeaderChanged,
+                "",
+                "the store's leader changed, so the transaction was rolled back: begin another one",
+            ),
             (Reason::Damaged, "x", "damaged: x"),
             (Reason::DiskFull, "x", "the node's disk is nearly full: x"),
             (Reason::BackendFull, "x", "no room: x"),

@@ -261,13 +261,13 @@ pub async fn run_all(
 impl From<SqlError> for BackendError {
     fn from(error: SqlError) -> Self {
         let variant: Variant = match error.kind {
-            SqlErrorKind::Unavailable | SqlErrorKind::Busy => Self::Unreachable,
+            _ if error.is_temporary() => Self::Unreachable,
             SqlErrorKind::Refused => Self::Denied,
             SqlErrorKind::Constraint
             | SqlErrorKind::Syntax
             | SqlErrorKind::NoSuchTable
             | SqlErrorKind::TooLarge => Self::Rejected,
-            SqlErrorKind::RolledBack | SqlErrorKind::Other => Self::Other,
+            _ => Self::Other,
         };
         variant(error.why.into())
     }

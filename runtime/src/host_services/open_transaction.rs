@@ -110,7 +110,10 @@ impl<R: TransactionRoute> OpenTransaction<R> {
     async fn wait_for(&self, seen: &PendingCommits, context: &CallContext) -> Result<(), SqlError> {
         let why = match timeout_at(context.deadline, seen.durable()).await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => error.why,
+            Ok(Err(error)) => {
+                context.note_sql(&error);
+                error.why
+            }
             Err(_) => "the call has timed out".into(),
         };
         self.fail();

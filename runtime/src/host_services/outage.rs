@@ -108,12 +108,7 @@ impl CallContext {
     }
 
     pub(crate) fn note_sql(&self, error: &SqlError) {
-        let is_outage = match error.kind {
-            SqlErrorKind::Unavailable | SqlErrorKind::Busy => true,
-            SqlErrorKind::Other => is_full(&error.why),
-            _ => false,
-        };
-        if is_outage {
+        if error.is_temporary() || (error.kind == SqlErrorKind::Other && is_full(&error.why)) {
             self.note_outage(&error.why);
         }
     }
@@ -152,6 +147,15 @@ mod tests {
         assert!(noticed(600, sql(SqlErrorKind::Unavailable)).is_some());
         assert_eq!(noticed(600, sql(SqlErrorKind::Constraint)), None);
         assert_eq!(noticed(0, sql(SqlErrorKind::Unavailable)), None, "its own timeout");
+    }
+
+    #[test]
+    fn a_rollback_is_an_outage_only_if_the_leader_has_changed() {
+        let of = |error: SqlError| noticed(600, |context| context.note_sql(&error));
+        let changed = |kind| SqlError::new(kind, Reason::LeaderChanged.to_string());
+        assert!(of(changed(SqlErrorKind::RolledBack)).is_some());
+        assert_eq!(of(changed(SqlErrorKind::Constraint)), None, "a trigger may raise any text");
+        assert_eq!(of(SqlError::transaction_over()), None);
     }
 
     #[test]

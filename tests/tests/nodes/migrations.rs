@@ -17,8 +17,7 @@ const DOUBLE: &str = "UPDATE guests SET times = times * 2;\n";
 const ENDLESS: &str = "DELETE FROM guests;\n\
                        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n;\n";
 
-/// Applies the guestbook with these migrations, and with `more` in its manifest.
-async fn apply(mesh: &TestMesh, node: &TestNode, files: &[&str], more: &str) -> Answer {
+async fn write_migrations(mesh: &TestMesh, files: &[&str]) {
     let folder = mesh.folder().join("sql");
     _ = fs::remove_dir_all(&folder);
     _ = fs::remove_file(mesh.folder().join("sql.sig"));
@@ -27,6 +26,11 @@ async fn apply(mesh: &TestMesh, node: &TestNode, files: &[&str], more: &str) -> 
         fs::write(folder.join(format!("00{number}_step.sql")), text).unwrap();
     }
     mesh.publisher().sign_beside(&folder).await;
+}
+
+/// Applies the guestbook with these migrations, and with `more` in its manifest.
+async fn apply(mesh: &TestMesh, node: &TestNode, files: &[&str], more: &str) -> Answer {
+    write_migrations(mesh, files).await;
     let text = ManifestText::of_example("guestbook")
         .on("component.guestbook", "compute")
         .on("provider.guests", "store")
@@ -96,6 +100,52 @@ async fn a_long_migration_shows_in_the_status_and_is_rolled_back_at_the_deadline
     assert!(update.refused().contains("rolled back"));
     apply(&mesh, &compute, &[INIT, DOUBLE], "").await.ok();
     has_signed(&compute, 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_of_leader_does_not_fail_a_migration() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 3\n";
+    nodes[0].apply(&mesh.write("app.toml", manifest)).await.ok();
+    let leader_at = async |node: &TestNode, unlike: &Value| {
+        eventually("the store has another leader", PATIENCE, async || {
+            let leader = node.api("/v1/stores").await[0]["replication"]["leader"].take();
+            holds(!leader.is_null() && leader != *unlike, &leader).map(|()| leader.clone())
+        })
+        .await
+    };
+    let first = leader_at(&nodes[0], &Value::Null).await;
+    nodes.sort_by_key(|node| first != node.id());
+    let [former, other, _] = &nodes;
+
+    write_migrations(&mesh, &[INIT, ENDLESS]).await;
+    let manifest = mesh.write("app.toml", format!("{manifest}migrations = \"sql\"\n"));
+    let is_migrating = async || {
+        eventually("the status names the file", PATIENCE, async || {
+            let status = other.verb(["status", "shop"]).await;
+            holds(status.stdout.contains("migrating: 002_step.sql"), status)
+        })
+        .await;
+    };
+    let meanwhile = async {
+        is_migrating().await;
+        former.process().pause();
+        leader_at(other, &first).await;
+        former.process().resume();
+        former.has_logged("the next leader repeats its migrations").await;
+        is_migrating().await;
+    };
+    tokio::select! {
+        answer = other.apply(&manifest) => panic!("the update has ended: {answer:?}"),
+        () = meanwhile => {}
+    }
+
+    for node in &nodes {
+        let log = node.process().log();
+        assert!(!log.contains("its migrations have failed"), "{log}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -150,8 +150,11 @@ impl JobTask {
                 Err(SqlError { kind: SqlErrorKind::Busy, why }) => {
                     JobState::Running(format!("waiting for a lock: {why}"))
                 }
-                Err(SqlError { kind: SqlErrorKind::Unavailable, why }) => {
-                    JobState::Unreachable(why)
+                Err(error) if error.is_temporary() => {
+                    if error.kind == SqlErrorKind::RolledBack {
+                        tracing::info!(provider = %self.provider, "the next leader repeats its migrations");
+                    }
+                    JobState::Unreachable(error.why)
                 }
                 Err(SqlError { why, .. }) => {
                     let is_expected = self.is_undone();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, Shared};
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_node_storage::state::GatePass;
 use wattle_runtime::PendingCommits;
 
@@ -174,11 +175,11 @@ impl LeaderTransaction {
 }
 
 /// Runs a statement of a transaction, and holds its outcome back until the transaction's `snapshot` is safe.
-async fn while_leading(
+async fn while_leading<T>(
     lead: &Lead,
     snapshot: Option<Shared<Pending>>,
-    statement: BoxFuture<'_, Result<SqlReply, SqlError>>,
-) -> Result<SqlReply, SqlError> {
+    statement: BoxFuture<'_, Result<T, SqlError>>,
+) -> Result<T, SqlError> {
     let outcome = tokio::select! {
         outcome = statement => outcome,
         () = lead.tenure.ended() => return Err(rolled_back()),
@@ -209,7 +210,7 @@ impl Transaction for LeaderTransaction {
     }
 
     fn fingerprint(&mut self) -> BoxFuture<'_, Result<Option<Digest>, SqlError>> {
-        self.local.fingerprint()
+        Box::pin(while_leading(&self.lead, None, self.local.fingerprint()))
     }
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
@@ -250,6 +251,5 @@ fn in_doubt(deposed: Deposed) -> SqlError {
 }
 
 fn rolled_back() -> SqlError {
-    let why = "the store's leader changed, so the transaction was rolled back: begin another one";
-    SqlError::new(SqlErrorKind::RolledBack, why)
+    SqlError::new(SqlErrorKind::RolledBack, Reason::LeaderChanged.to_string())
 }
