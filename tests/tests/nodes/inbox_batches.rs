@@ -166,7 +166,7 @@ async fn a_handler_sees_nothing_that_an_earlier_one_has_left_on_the_connection()
 }
 
 #[tokio::test]
-async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
+async fn single_messages_move_to_the_node_that_serves_their_inbox() {
     let mesh = TestMesh::new().await;
     let [shop, front, back] =
         Up::start_all(["shop", "front", "back"].map(|it| mesh.node(it))).await;
@@ -188,13 +188,15 @@ async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
     counts(&[&front], "messages_handled").await;
     run_handler_on(r#"["front", "back"]"#, &[&front, &back]).await;
 
-    let sales: Vec<String> = (0..200).map(|number| number.to_string()).collect();
-    publish(&shop, &sales.iter().map(|sale| book(sale)).collect::<Vec<_>>()).await;
-    let expected = format!("first {}", sales.join(" "));
-    eventually("each is booked once, and in order", PATIENCE, async || {
-        let found = sql(&shop, "books", BOOKED).await;
-        holds(found == expected, found)
-    })
-    .await;
+    let mut expected = String::from("first");
+    for sale in ["second", "third"] {
+        publish(&shop, &[book(sale)]).await;
+        expected += &format!(" {sale}");
+        eventually("each is booked once, and in order", PATIENCE, async || {
+            let found = sql(&shop, "books", BOOKED).await;
+            holds(found == expected, found)
+        })
+        .await;
+    }
     counts(&[&back], "messages_handled").await;
 }

@@ -64,7 +64,12 @@ struct Batches {
 impl Batching {
     /// Whether the member `id` gets batches.
     pub(super) fn is_for(&self, id: u64) -> bool {
-        self.batches.as_ref().is_some_and(|batches| batches.to.id == id)
+        self.receiver() == Some(id)
+    }
+
+    /// The id of the member that gets batches.
+    fn receiver(&self) -> Option<u64> {
+        self.batches.as_ref().map(|batches| batches.to.id)
     }
 
     pub(super) fn note_wake(&mut self, now: Time) {
@@ -145,7 +150,7 @@ impl Replica {
     /// Tells the other members that the store is idle. A tiebreaker for which entries wait learns that from their batch.
     pub(super) fn announce_sleep(&mut self) {
         let Position { term, index: commit } = self.log().last();
-        let batched = self.batching.batches.as_ref().map(|batches| batches.to.id);
+        let batched = self.batching.receiver();
         let is_waiting = batched.is_some_and(|id| self.last_sent(id) != Some(commit));
         let is_told = self.batching.slept_at == Some(commit);
         for member in self.others() {
@@ -197,7 +202,7 @@ impl Replica {
     }
 
     fn forget_acknowledged(&mut self) {
-        let Some(to) = self.batching.batches.as_ref().map(|batches| batches.to.id) else { return };
+        let Some(to) = self.batching.receiver() else { return };
         let matched = self.matched(to);
         if let Some(batches) = &mut self.batching.batches {
             batches.unacknowledged.take_if(|(index, _)| *index <= matched);

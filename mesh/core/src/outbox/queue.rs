@@ -61,6 +61,8 @@ pub(super) struct Queue {
     /// The node to which the messages go.
     node: Option<NodeId>,
     referral: Option<Referral>,
+    /// Whether a referral has led to that node. The group then has an inbox, so any other node recognizes what it has handled.
+    is_referred: bool,
     /// The time before which referrals are ignored.
     refers_from: Time,
     /// The time since which the messages' node has been unreachable while messages are in doubt.
@@ -462,6 +464,7 @@ impl Queue {
     /// Sets the node that has handled the earlier messages.
     pub(super) fn assign(&mut self, node: NodeId) {
         (self.node, self.away, self.refused) = (Some(node), None, None);
+        self.is_referred = false;
     }
 
     /// The size of the unsettled messages, in bytes.

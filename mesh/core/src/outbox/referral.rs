@@ -1,22 +1,21 @@
-//! Moves a backlog to the node that serves its inbox.
+//! Moves the senders of a group to the node that serves its inbox.
 //!
 //! A message takes several statements in its inbox's transaction. On another node than the database's, each is a call under
-//! the write lock. Senders don't know which replica leads, and announcing each change would cost every site. So a receiver
-//! that has handled a backlog *refers* its sender to that node.
+//! the write lock. Senders don't know which replica leads, and announcing each change would cost every site. So any other
+//! receiver *refers* its sender to that node. It does so for a single message too: once a burst has begun, the deliveries that
+//! would carry the referral wait for that lock themselves.
 //!
 //! A referral is only a preference among the nodes that run the handler, so it needs no proof. The queue follows it when none of
 //! its messages is in doubt.
 
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::message::{DeliveryReply, Group};
+use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
+use wattle_contracts::wire::reasons::Reason;
 
 use super::carried::QueueKey;
 use super::inbox_entry::inbox_of;
 use super::{Outbox, Sending};
 use crate::desired_state::DesiredState;
-
-/// Number of messages in one delivery from which another connection is worth its bytes.
-const MIN_BACKLOG: u32 = 8;
 
 /// The inbox of `group`, if its `reply` should name the node that serves that store.
 pub fn inbox_to_refer_to(
@@ -25,8 +24,13 @@ pub fn inbox_to_refer_to(
     group: &Group,
     reply: &DeliveryReply,
 ) -> Option<ComponentId> {
-    let is_backlog = reply.handled >= MIN_BACKLOG && reply.stopped.is_none();
-    Some(is_backlog.then(|| inbox_of(desired, component, group))??.store)
+    let may_move = match &reply.stopped {
+        None => true,
+        // The wait for the write lock may have timed out. Other refusals leave messages in doubt, and those can't move.
+        Some(DeliveryStop::Busy(why)) => Reason::Outage.matches(why),
+        Some(_) => false,
+    };
+    Some(may_move.then(|| inbox_of(desired, component, group))??.store)
 }
 
 impl Outbox {

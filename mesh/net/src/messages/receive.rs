@@ -90,7 +90,7 @@ impl Messenger {
         encoded.map(Bytes::from).map_err(malformed)
     }
 
-    /// The node to which the sender should send its backlog after `reply`.
+    /// The node to which the sender should send its messages after `reply`.
     pub(super) fn referral(
         &self,
         component: &ComponentId,

@@ -166,7 +166,9 @@ impl Queue {
             } else {
                 Some(*self.away.get_or_insert(now))
             };
-            if since.is_none_or(|since| now.since(since) < config.move_after) {
+            // All senders use the inbox's node, so waiting for it would stop them all beyond the store's failover.
+            let patience = if self.is_referred { Duration::ZERO } else { config.move_after };
+            if since.is_none_or(|since| now.since(since) < patience) {
                 return connected.then_some(node);
             }
             if self.busy > 0 {
@@ -185,16 +187,19 @@ impl Queue {
             let referral = self.referral.take().map(|referral| referral.node);
             if is_stuck {
                 let next = serving.iter().copied().min_by_key(|other| (*other <= node, *other));
-                (self.node, self.away, self.stalled_since) = (next, None, None);
+                self.assign(next.unwrap_or(node));
+                self.stalled_since = None;
                 self.refers_from = now.plus(REFERRAL_PAUSE);
-            } else if referral.is_some() {
-                (self.node, self.away) = (referral, None);
+            } else if let Some(referred) = referral {
+                self.assign(referred);
+                self.is_referred = true;
             }
             return self.node;
         }
         // Deliveries in flight must finish before anything goes to another node.
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
-        (self.node, self.away, self.refused, self.referral) = (Some(best), None, None, None);
+        self.assign(best);
+        self.referral = None;
         self.doubt.clear();
         Some(best)
     }

@@ -1,4 +1,4 @@
-//! A backlog follows its receiver's referral to the node of the inbox.
+//! A queue follows its receiver's referral to the node of the inbox.
 
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -73,6 +73,21 @@ fn a_queue_follows_a_referral_once_no_message_is_in_doubt() {
     assert_eq!(sender.deliver(handled(), None), NEAREST);
     assert_eq!(sender.deliver(handled(), None), LEADER);
     assert_eq!(sender.deliver(handled(), None), LEADER);
+}
+
+#[test]
+fn only_a_referred_queue_leaves_a_lost_node_without_waiting() {
+    for is_referred in [false, true] {
+        let mut sender = Sender::new(&["sales"]);
+        sender.deliver(handled(), is_referred.then_some(LEADER));
+        let lost = sender.deliver(SendOutcome::Lost("a timeout".into()), None);
+        let other = if is_referred { NEAREST } else { LEADER };
+        sender.roads = Roads { connected: [other].into(), serving: vec![other], vacated: None };
+
+        let nodes: Vec<_> = sender.begin(10_000).iter().map(|sending| sending.node).collect();
+        assert_ne!(lost, other);
+        assert_eq!(nodes, if is_referred { vec![other] } else { vec![] });
+    }
 }
 
 #[test]
