@@ -117,6 +117,14 @@ struct Watch {
     asking: bool,
 }
 
+impl Watch {
+    /// The end of a probe that a node with `own` health begins at `now`.
+    fn gives_up_at(&self, now: Time, own: LocalHealth, config: &Config) -> Time {
+        let base = own.or_worse(self.health).stretch(config.give_up);
+        now.plus(line::timeout(base, self.round_trip))
+    }
+}
+
 #[derive(Debug)]
 struct Asked {
     target: NodeId,
@@ -186,7 +194,7 @@ impl Prober {
                     && target != from
                     && self.relayed.len() < MAX_RELAYED
                 {
-                    let until = self.gives_up_at(now, watch);
+                    let until = watch.gives_up_at(now, self.health, &self.config);
                     let own = rng.random();
                     self.relayed.insert(own, Relayed { asker: from, nonce, target, until });
                     out.push(Action::Send(target, Probe::Ping { nonce: own }));
@@ -252,13 +260,12 @@ impl Prober {
             watch.asking = true;
             watch.next = now.plus(watch.wait);
 
-            let Some(watch) = self.watched.get(&target) else { continue };
             let nonce = rng.random();
             let linked = watch.linked;
             let health = self.health.or_worse(watch.health);
             let patience = health.stretch(self.config.patience) + watch.round_trip;
             let indirect = if linked { now.plus(patience) } else { now };
-            let until = self.gives_up_at(now, watch);
+            let until = watch.gives_up_at(now, self.health, &self.config);
             let asked = Asked { target, indirect: Some(indirect), relays: Vec::new(), until };
             self.asked.insert(nonce, asked);
             if linked {
@@ -277,11 +284,6 @@ impl Prober {
         let asked = asked.chain(self.asked.values().map(|asked| asked.until));
         let relayed = self.relayed.values().map(|relayed| relayed.until);
         watched.chain(asked).chain(relayed).min().unwrap_or(Time::NEVER)
-    }
-
-    fn gives_up_at(&self, now: Time, watch: &Watch) -> Time {
-        let base = self.health.or_worse(watch.health).stretch(self.config.give_up);
-        now.plus(line::timeout(base, watch.round_trip))
     }
 
     fn update_members(&mut self, now: Time, members: &[ProbedMember], out: &mut Vec<Action>) {
