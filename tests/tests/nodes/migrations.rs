@@ -105,37 +105,44 @@ async fn a_long_migration_shows_in_the_status_and_is_rolled_back_at_the_deadline
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_leader_does_not_fail_a_migration() {
     let mesh = TestMesh::new().await;
-    let mut nodes = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    let named = |name| mesh.node(name).args(["--name", name]);
+    let mut nodes = Up::start_all(["alder", "birch", "cedar"].map(named)).await;
     meet(&nodes.each_ref(), PATIENCE).await;
     let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 3\n";
     nodes[0].apply(&mesh.write("app.toml", manifest)).await.ok();
-    let leader_at = async |node: &TestNode, unlike: &Value| {
-        eventually("the store has another leader", PATIENCE, async || {
-            let leader = node.api("/v1/stores").await[0]["replication"]["leader"].take();
-            holds(!leader.is_null() && leader != *unlike, &leader).map(|()| leader.clone())
-        })
-        .await
-    };
-    let first = leader_at(&nodes[0], &Value::Null).await;
+    let first = eventually("the store has all its replicas", PATIENCE, async || {
+        let set = nodes[0].api("/v1/stores").await[0]["replication"].take();
+        let is_ready = set["complete"] == true && !set["leader"].is_null();
+        holds(is_ready, &set).map(|()| set["leader"].clone())
+    })
+    .await;
     nodes.sort_by_key(|node| first != node.id());
-    let [former, other, _] = &nodes;
+    let [former, other, third] = &nodes;
 
     write_migrations(&mesh, &[INIT, ENDLESS]).await;
     let manifest = mesh.write("app.toml", format!("{manifest}migrations = \"sql\"\n"));
-    let is_migrating = async || {
-        eventually("the status names the file", PATIENCE, async || {
+    let migrates_on = async |candidates: &[&TestNode]| {
+        eventually("the status names the file and the node", PATIENCE, async || {
             let status = other.verb(["status", "shop"]).await;
-            holds(status.stdout.contains("migrating: 002_step.sql"), status)
+            let mut lines =
+                status.stdout.lines().filter(|it| it.contains("migrating: 002_step.sql"));
+            let is_named =
+                lines.any(|line| candidates.iter().any(|node| line.contains(node.name())));
+            holds(is_named, &status)
         })
         .await;
     };
     let meanwhile = async {
-        is_migrating().await;
+        migrates_on(&[former]).await;
         former.process().pause();
-        leader_at(other, &first).await;
+        migrates_on(&[other, third]).await;
         former.process().resume();
-        former.has_logged("the next leader repeats its migrations").await;
-        is_migrating().await;
+        eventually("the former leader knows the next", PATIENCE, async || {
+            let leader = former.api("/v1/stores").await[0]["replication"]["leader"].take();
+            holds(!leader.is_null() && leader != first, &leader)
+        })
+        .await;
+        migrates_on(&[other, third]).await;
     };
     tokio::select! {
         answer = other.apply(&manifest) => panic!("the update has ended: {answer:?}"),

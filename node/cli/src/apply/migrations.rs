@@ -10,11 +10,12 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
-use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
+use wattle_contracts::record::{App, Migrations, ProviderKind, ProviderSpec, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
-    Client, ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest,
+    Client, ClientError, DeclaredStore, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply,
+    from_manifest,
 };
 
 use super::SignedApp;
@@ -34,6 +35,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval between two reports of a migration in progress.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Maximum number of changes of leader that a wait follows.
+const MAX_FAILOVERS: usize = 3;
 
 /// Maximum number of sites that are asked at once.
 const MAX_CONCURRENT: usize = 32;
@@ -172,7 +176,47 @@ impl MigrationWatch<'_> {
         let Some(spec) = app.as_ref().and_then(|app| app.providers.get(&provider.name)) else {
             return Ok(None);
         };
-        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let list = async || {
+            if spec.is_elected() || spec.replication.is_some() {
+                declared_stores(&client, &[("store", &provider.to_string())]).await
+            } else {
+                Ok(Vec::new())
+            }
+        };
+
+        let mut listed = list().await?;
+        let mut failovers =
+            if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
+        loop {
+            let outcome = self.wait_at_sites((provider, digest), spec, &listed).await;
+            if matches!(outcome, Ok(None)) || failovers == 0 || self.is_late() {
+                return outcome;
+            }
+
+            // A new leader repeats the migrations.
+            let asked = leaders_of(&listed);
+            let begun = Instant::now();
+            listed = list().await?;
+            while leaders_of(&listed).is_empty() && begun.elapsed() < SETTLE_TIME && !self.is_late()
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                listed = list().await?;
+            }
+            if leaders_of(&listed).is_subset(&asked) {
+                return outcome;
+            }
+            failovers -= 1;
+        }
+    }
+
+    /// Waits on the node of each site that serves the `listed` stores.
+    async fn wait_at_sites(
+        &self,
+        (provider, digest): (&ComponentId, Digest),
+        spec: &ProviderSpec,
+        listed: &[DeclaredStore],
+    ) -> Result<Option<String>> {
+        let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
         let sites: Vec<Vec<&NodeInfo>> = match &spec.per {
             Some(label) => {
                 let all = nodes.nodes.iter().map(|node| (node, &node.labels));
@@ -180,13 +224,7 @@ impl MigrationWatch<'_> {
             }
             None => vec![nodes.nodes.iter().collect()],
         };
-        let listed = if spec.is_elected() || spec.replication.is_some() {
-            declared_stores(&client, &[("store", &provider.to_string())]).await?
-        } else {
-            Vec::new()
-        };
-        let leaders: BTreeSet<NodeId> =
-            listed.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
+        let leaders = leaders_of(listed);
         let serving = listed.iter().filter(|one| one.problem.is_none());
         let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
         let server = |site: &[&NodeInfo]| match spec.replication {
@@ -231,7 +269,7 @@ impl MigrationWatch<'_> {
                 Ok::<_, ClientError>(lines.try_collect::<Vec<MigrationStatus>>().await?.pop())
             };
             let status = status.await;
-            let is_late = self.until.is_some_and(|until| Instant::now() >= until);
+            let is_late = self.is_late();
             let since = self.arrivals.of_files().map_or(begun, |at| at.max(begun));
             let is_settled = is_late || since.elapsed() >= SETTLE_TIME;
             match status {
@@ -270,4 +308,12 @@ impl MigrationWatch<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+
+    fn is_late(&self) -> bool {
+        self.until.is_some_and(|until| Instant::now() >= until)
+    }
+}
+
+fn leaders_of(stores: &[DeclaredStore]) -> BTreeSet<NodeId> {
+    stores.iter().filter_map(|one| one.replication.as_ref()?.leader).collect()
 }
