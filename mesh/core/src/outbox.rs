@@ -17,8 +17,8 @@
 //! A group's messages stick to one node for as long as it is reachable, since only that node knows
 //! what it has handled. While it is unknown whether a message was handled, another node is tried
 //! only after the first has been unreachable, or has kept responding that the component does not
-//! run there, for [`Config::move_after`]. That message may then be handled twice. A queue that has followed a
-//! referral to an inbox does not wait.
+//! run there, for [`Config::move_after`]. That message may then be handled twice. A group with an inbox
+//! does not wait, since that recognizes the message on any node.
 //!
 //! A subscriber that can't keep up takes the sites in [`Turns`].
 //!

@@ -107,6 +107,10 @@ impl Reach for ReachNow<'_> {
         self.0.subscriptions.retries(group)
     }
 
+    fn has_inbox(&self, group: &Group) -> bool {
+        self.0.subscriptions.has_inbox(group)
+    }
+
     fn connected(&self, node: NodeId) -> bool {
         node == self.0.me || self.0.node.is_reachable(node)
     }

@@ -48,6 +48,8 @@ pub(super) struct Queue {
     ahead: BTreeSet<u64>,
     /// The messages that were sent, and may have been handled.
     doubt: BTreeSet<u64>,
+    /// Those that a node may have handled before the queue has left it. No response of the next node clears that.
+    doubt_elsewhere: BTreeSet<u64>,
     parked: BTreeMap<u64, Parked>,
     /// The parked messages whose requeueing or deletion is being stored.
     leaving: BTreeMap<u64, Parked>,
@@ -61,8 +63,6 @@ pub(super) struct Queue {
     /// The node to which the messages go.
     node: Option<NodeId>,
     referral: Option<Referral>,
-    /// Whether a referral has led to that node. The group then has an inbox, so any other node recognizes what it has handled.
-    is_referred: bool,
     /// The time before which referrals are ignored.
     refers_from: Time,
     /// The time since which the messages' node has been unreachable while messages are in doubt.
@@ -138,7 +138,9 @@ impl Queue {
     }
 
     pub(super) fn refer(&mut self, node: NodeId) {
-        self.referral.get_or_insert(Referral { node, drains_until: None }).node = node;
+        if self.node != Some(node) {
+            self.referral.get_or_insert(Referral { node, drains_until: None }).node = node;
+        }
     }
 
     pub(super) fn push(&mut self, sequence: u64, subject: &Subject, size: usize, on_disk: bool) {
@@ -367,6 +369,7 @@ impl Queue {
     fn remove(&mut self, sequence: u64, next: u64) -> Option<Entry> {
         let entry = self.entries.remove(sequence)?;
         self.bytes = self.bytes.saturating_sub(cost(&entry.subject, entry.size as usize));
+        self.doubt_elsewhere.remove(&sequence);
         self.ahead.insert(sequence);
         let floor = self.floor(next);
         while self.ahead.first().is_some_and(|first| *first < floor) || self.ahead.len() > MAX_AHEAD
@@ -436,7 +439,7 @@ impl Queue {
 
     /// Whether a handler may have had the message.
     pub(super) fn is_in_doubt(&self, sequence: u64) -> bool {
-        self.doubt.contains(&sequence)
+        self.doubt.contains(&sequence) || self.doubt_elsewhere.contains(&sequence)
     }
 
     /// Whether a subject waits after a failure.
@@ -464,7 +467,6 @@ impl Queue {
     /// Sets the node that has handled the earlier messages.
     pub(super) fn assign(&mut self, node: NodeId) {
         (self.node, self.away, self.refused) = (Some(node), None, None);
-        self.is_referred = false;
     }
 
     /// The size of the unsettled messages, in bytes.

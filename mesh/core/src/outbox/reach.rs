@@ -36,6 +36,10 @@ pub trait Reach {
     fn retries(&self, _: &Group) -> Retries {
         Retries::default()
     }
+    /// See [`Subscriptions::has_inbox`](super::Subscriptions::has_inbox).
+    fn has_inbox(&self, _: &Group) -> bool {
+        false
+    }
     /// The air gap to the subscriber of a group: see [`MessageRouter::gap`](super::MessageRouter::gap).
     fn gap(&self, _: &Group) -> Option<Gap> {
         None

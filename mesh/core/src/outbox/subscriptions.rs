@@ -14,7 +14,7 @@ use wattle_contracts::id::{
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{
     App, BridgeDirection, BridgeSpec, OfflineSite, ProviderKind, QueueLimits, Record, Retries,
-    UpdateVerdicts,
+    SubscriptionSpec, UpdateVerdicts,
 };
 
 use self::versions::VersionedSubscriptions;
@@ -32,6 +32,8 @@ pub struct Subscriptions {
     /// The subscriptions by the first token of their pattern; under `None` if that is a wildcard.
     patterns: BTreeMap<Option<String>, Vec<Subscription>>,
     retries: BTreeMap<Group, Retries>,
+    /// The groups with an inbox that is the same on all nodes of one queue.
+    with_inbox: BTreeSet<Group>,
     /// The outlets through which components publish to brokers. Each accepts every subject.
     outlets: BTreeSet<Group>,
     /// The patterns that bridges bring into the mesh, by the broker's provider.
@@ -105,6 +107,13 @@ fn handlers(app: &App) -> impl Iterator<Item = (LocalName, &Option<String>, &Lab
         Some((name, &spec.per, &spec.on))
     });
     components.chain(outlets)
+}
+
+/// Whether `spec` has an inbox, and all nodes that get one of its queues use the same instance of that store.
+fn shares_inbox(app: &App, spec: &SubscriptionSpec) -> bool {
+    let inbox = spec.inbox.as_ref().and_then(|name| app.providers.get(name));
+    let handler = app.components.get(&spec.component);
+    inbox.is_some_and(|inbox| inbox.per.is_none() || handler.is_some_and(|it| it.per == inbox.per))
 }
 
 /// `previous` with the groups that only `next` has, so that their messages wait for its return from a provisional rollback.
@@ -191,6 +200,7 @@ impl Subscriptions {
                 let group = Group::new(app.name.clone(), spec.group.clone());
                 all.components.insert(group.clone(), id(spec.component.clone()));
                 all.retries.insert(group.clone(), spec.retries);
+                all.with_inbox.extend(shares_inbox(app, spec).then(|| group.clone()));
                 let of = || match &spec.provider {
                     Some(provider) => Side::Broker(id(provider.clone())),
                     None => Side::Mesh,
@@ -309,6 +319,11 @@ impl Subscriptions {
         self.retries.get(&group.declared()).copied().unwrap_or_default()
     }
 
+    /// Whether each node that runs the handler of `group` recognizes the messages that another has handled.
+    pub fn has_inbox(&self, group: &Group) -> bool {
+        self.with_inbox.contains(&group.declared())
+    }
+
     /// Each pattern by which a group gets the mesh's own subjects.
     pub(super) fn in_mesh(&self) -> impl Iterator<Item = (&Group, &SubjectPattern)> {
         let all = self.patterns.values().flatten().filter(|one| !matches!(one.of, Side::Broker(_)));
@@ -425,12 +440,13 @@ impl Subscriptions {
 mod tests {
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{
-        Backend, Hlc, ProviderKind, ProviderSpec, RecordBody, RecordKey, SubscriptionSpec, Update,
+        Backend, ComponentSpec, Hlc, ProviderKind, ProviderSpec, RecordBody, RecordKey, Update,
         UpdateFailure, UpdatePolicy, UpdateVerdict,
     };
     use wattle_contracts::trust::UnixMillis;
 
     use super::*;
+    use crate::desired_state::tests::component;
 
     #[test]
     fn the_declared_version_subscribes_until_it_is_rolled_back() {
@@ -529,6 +545,24 @@ mod tests {
             })
             .into();
         app
+    }
+
+    #[test]
+    fn an_inbox_at_each_site_is_shared_only_by_handlers_at_each_site() {
+        let per = |is_per_site: bool| is_per_site.then(|| String::from("cell"));
+        for (is_inbox_per_site, is_handler_per_site, is_shared) in
+            [(false, false, true), (false, true, true), (true, true, true), (true, false, false)]
+        {
+            let mut app = with_broker();
+            let handler = ComponentSpec { per: per(is_handler_per_site), ..component() };
+            app.components.insert("web".parse().unwrap(), handler);
+            app.providers.values_mut().for_each(|inbox| inbox.per = per(is_inbox_per_site));
+            app.subscriptions[1].inbox = Some("news".parse().unwrap());
+
+            let all = Subscriptions::new([&app]);
+            assert_eq!(all.has_inbox(&"shop/web".parse().unwrap()), is_shared);
+            assert!(!all.has_inbox(&"shop/ledger".parse().unwrap()));
+        }
     }
 
     #[test]

@@ -40,9 +40,14 @@ struct Roads {
     connected: BTreeSet<NodeId>,
     serving: Vec<NodeId>,
     vacated: Option<OutboxTime>,
+    has_inbox: bool,
 }
 
 impl Reach for Roads {
+    fn has_inbox(&self, _: &Group) -> bool {
+        self.has_inbox
+    }
+
     fn connected(&self, node: NodeId) -> bool {
         self.connected.contains(&node)
     }

@@ -130,6 +130,10 @@ impl Reach for ReachNow {
         self.subscriptions.retries(group)
     }
 
+    fn has_inbox(&self, group: &Group) -> bool {
+        self.subscriptions.has_inbox(group)
+    }
+
     fn connected(&self, node: NodeId) -> bool {
         let node = self.mesh.present(node);
         node == self.me || self.view.node(node).is_some_and(|node| node.is_reachable())

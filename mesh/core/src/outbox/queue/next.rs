@@ -12,7 +12,10 @@ use crate::time::Time;
 /// The longest time for which the subjects wait for a slow one, in order to follow a referral.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 
-/// The time for which a queue ignores referrals after that has run out, or after it has left a stuck node.
+/// The time for which a queue ignores referrals after that has run out.
+const DRAIN_PAUSE: Duration = Duration::from_secs(60);
+
+/// The same after it has left a stuck node.
 const REFERRAL_PAUSE: Duration = Duration::from_secs(600);
 
 impl Queue {
@@ -167,7 +170,7 @@ impl Queue {
                 Some(*self.away.get_or_insert(now))
             };
             // All senders use the inbox's node, so waiting for it would stop them all beyond the store's failover.
-            let patience = if self.is_referred { Duration::ZERO } else { config.move_after };
+            let patience = if reach.has_inbox(group) { Duration::ZERO } else { config.move_after };
             if since.is_none_or(|since| now.since(since) < patience) {
                 return connected.then_some(node);
             }
@@ -192,7 +195,7 @@ impl Queue {
                 self.refers_from = now.plus(REFERRAL_PAUSE);
             } else if let Some(referred) = referral {
                 self.assign(referred);
-                self.is_referred = true;
+                self.stalled_since = None;
             }
             return self.node;
         }
@@ -200,7 +203,7 @@ impl Queue {
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
         self.assign(best);
         self.referral = None;
-        self.doubt.clear();
+        self.doubt_elsewhere.append(&mut self.doubt);
         Some(best)
     }
 
@@ -212,7 +215,7 @@ impl Queue {
 
         if now >= *referral.drains_until.get_or_insert(now.plus(MAX_DRAIN_TIME)) && self.busy > 0 {
             self.referral = None;
-            self.refers_from = now.plus(REFERRAL_PAUSE);
+            self.refers_from = now.plus(DRAIN_PAUSE);
             return false;
         }
         self.busy > 0
@@ -243,5 +246,58 @@ impl Queue {
         let all =
             [later, away, refused, held, drained].into_iter().flatten().filter(|at| *at > now);
         all.min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng as _;
+    use rand::rngs::SmallRng;
+    use wattle_contracts::message::{DeliveryReply, DeliveryStop, GroupSite};
+    use wattle_contracts::wire::reasons::Reason;
+
+    use super::*;
+    use crate::outbox::{OutboxTime, SendOutcome};
+    use crate::routing::fixture;
+
+    /// The only reachable node of a group with an inbox.
+    struct Only(NodeId);
+
+    impl Reach for Only {
+        fn connected(&self, node: NodeId) -> bool {
+            node == self.0
+        }
+
+        fn serving(&self, _: &Group) -> Vec<NodeId> {
+            vec![self.0]
+        }
+
+        fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
+            None
+        }
+
+        fn has_inbox(&self, _: &Group) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn the_refusal_of_a_second_node_does_not_clear_the_doubt_about_the_first() {
+        let group: Group = "chain/books".parse().unwrap();
+        let config = Config::default();
+        let mut queue = Queue::default();
+        queue.push(1, &"sales".parse().unwrap(), 1, true);
+
+        let stopped = Some(DeliveryStop::Busy(Reason::Outage.with("no leader")));
+        let refused = SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
+        for (number, outcome) in [(1, SendOutcome::Lost("a timeout".into())), (2, refused)] {
+            let now = Time::since_start(Duration::from_secs(10 * u64::from(number)));
+            let mut actions = Vec::new();
+            queue.send(now, &group, &config, 2, &Only(fixture::node(number)), &mut actions);
+            let Some(Action::Deliver(sending)) = actions.pop() else { panic!("nothing is sent") };
+            let mut random = SmallRng::seed_from_u64(1);
+            queue.outcome(now, &sending, outcome, &config, &mut random, &mut actions);
+            assert!(queue.is_in_doubt(1), "after node {number}");
+        }
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn roads(connected: &[NodeId], serving: &[NodeId]) -> Roads {
     Roads {
         connected: connected.iter().copied().collect(),
         serving: serving.to_vec(),
-        vacated: None,
+        ..Roads::default()
     }
 }
 

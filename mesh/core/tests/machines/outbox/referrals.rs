@@ -26,7 +26,8 @@ impl Sender {
                 outbox.publish(OutboxTime(0), &subject, 1, &[group()].into(), None).unwrap();
             outbox.written(sequence, true);
         }
-        let roads = Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), vacated: None };
+        let roads =
+            Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), ..Roads::default() };
         Self { outbox, roads, now: 0 }
     }
 
@@ -76,17 +77,15 @@ fn a_queue_follows_a_referral_once_no_message_is_in_doubt() {
 }
 
 #[test]
-fn only_a_referred_queue_leaves_a_lost_node_without_waiting() {
-    for is_referred in [false, true] {
+fn only_a_group_with_an_inbox_leaves_a_lost_node_without_waiting() {
+    for has_inbox in [false, true] {
         let mut sender = Sender::new(&["sales"]);
-        sender.deliver(handled(), is_referred.then_some(LEADER));
-        let lost = sender.deliver(SendOutcome::Lost("a timeout".into()), None);
-        let other = if is_referred { NEAREST } else { LEADER };
-        sender.roads = Roads { connected: [other].into(), serving: vec![other], vacated: None };
+        assert_eq!(sender.deliver(SendOutcome::Lost("a timeout".into()), None), NEAREST);
+        sender.roads =
+            Roads { connected: [LEADER].into(), serving: vec![LEADER], vacated: None, has_inbox };
 
         let nodes: Vec<_> = sender.begin(10_000).iter().map(|sending| sending.node).collect();
-        assert_ne!(lost, other);
-        assert_eq!(nodes, if is_referred { vec![other] } else { vec![] });
+        assert_eq!(nodes, if has_inbox { vec![LEADER] } else { vec![] });
     }
 }
 
@@ -113,6 +112,18 @@ fn a_queue_does_not_return_at_once_to_a_node_whose_handler_lacks_a_dependency() 
     }
     sender.now += 600_000;
     assert_eq!(sender.deliver(handled(), None), LEADER);
+}
+
+#[test]
+fn an_outage_at_the_first_node_does_not_count_against_the_node_of_the_inbox() {
+    let mut sender = Sender::new(&["sales"]);
+    let stopped = Some(DeliveryStop::Busy(Reason::Outage.with("the database is locked")));
+    let outage = SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
+    assert_eq!(sender.deliver(outage.clone(), None), NEAREST);
+    assert_eq!(sender.deliver(outage.clone(), Some(LEADER)), NEAREST);
+    for _ in 0..3 {
+        assert_eq!(sender.deliver(outage.clone(), None), LEADER);
+    }
 }
 
 #[test]

@@ -39,7 +39,8 @@ fn each_app_leaves_a_quarter_of_the_free_space_to_the_others() {
 fn a_message_that_is_dropped_in_flight_is_neither_sent_again_nor_settled_twice() {
     let answer = |handled, stopped| SendOutcome::Answered(DeliveryReply { handled, stopped });
     let failed = answer(0, Some(DeliveryStop::Failed("no".into())));
-    let roads = Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), vacated: None };
+    let roads =
+        Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), ..Roads::default() };
     let deliveries = |outbox: &mut Outbox, now| {
         let mut actions = Vec::new();
         outbox.step(at(now), OutboxTime(now), &roads, &mut actions);
@@ -293,7 +294,8 @@ fn no_more_expires_than_the_new_message_needs() {
 
 #[test]
 fn parked_messages_and_those_in_flight_give_way_too() {
-    let roads = Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), vacated: None };
+    let roads =
+        Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), ..Roads::default() };
     let mut office = Office::with_room_for(4);
     let parked = StoredMessage {
         sequence: 1,
