@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{ComponentId, Digest, LocalName, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
 use wattle_contracts::record::{App, Migrations, ProviderKind, ProviderSpec, VersionHealth};
@@ -140,6 +140,15 @@ pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Res
     Ok(refusals)
 }
 
+/// A database has refused a migration.
+#[derive(Debug, thiserror::Error)]
+#[error("`{app}` is declared, but a migration of {place} failed, and changed nothing: {why}")]
+struct MigrationFailure {
+    app: AppName,
+    place: String,
+    why: String,
+}
+
 /// A wait for the migrations that are due. Those on trial are not: the update reports their failure.
 pub(super) struct MigrationWatch<'a> {
     pub(super) node: &'a NodeArgs,
@@ -189,7 +198,8 @@ impl MigrationWatch<'_> {
             if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
         loop {
             let outcome = self.wait_at_sites((provider, digest), spec, &listed).await;
-            if matches!(outcome, Ok(None)) || failovers == 0 || self.is_late() {
+            let has_failed = outcome.as_ref().is_err_and(anyhow::Error::is::<MigrationFailure>);
+            if matches!(outcome, Ok(None)) || has_failed || failovers == 0 || self.is_late() {
                 return outcome;
             }
 
@@ -262,7 +272,9 @@ impl MigrationWatch<'_> {
         (provider, digest): (&ComponentId, Digest),
         place: &str,
     ) -> Result<Option<String>> {
-        let (app, begun, mut told) = (&provider.app, Instant::now(), None::<Instant>);
+        let app = &provider.app;
+        let mut begun = Instant::now();
+        let mut told = None::<Instant>;
         loop {
             let status = async {
                 let lines = asker.ask(node, provider, MIGRATIONS_QUESTION, &digest).await?;
@@ -275,9 +287,7 @@ impl MigrationWatch<'_> {
             match status {
                 Ok(Some(MigrationStatus::Applied | MigrationStatus::NotDue)) => return Ok(None),
                 Ok(Some(MigrationStatus::Failed(why))) => {
-                    bail!(
-                        "`{app}` is declared, but a migration of {place} failed, and changed nothing: {why}"
-                    )
+                    bail!(MigrationFailure { app: app.clone(), place: place.into(), why })
                 }
                 Ok(Some(MigrationStatus::Running(step))) if is_late => {
                     bail!(
@@ -285,6 +295,8 @@ impl MigrationWatch<'_> {
                     )
                 }
                 Ok(Some(MigrationStatus::Running(step))) => {
+                    // After a failover, the next leader needs that time too.
+                    begun = Instant::now();
                     if told.is_none_or(|told| told.elapsed() >= NOTICE_INTERVAL) {
                         eprintln!("wattle: {place} is migrating: {}", shown(&step));
                         told = Some(Instant::now());
