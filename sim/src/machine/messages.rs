@@ -107,8 +107,8 @@ impl Reach for ReachNow<'_> {
         self.0.subscriptions.retries(group)
     }
 
-    fn has_inbox(&self, group: &Group) -> bool {
-        self.0.subscriptions.has_inbox(group)
+    fn has_inbox(&self, group: &Group, node: NodeId) -> bool {
+        self.router().has_inbox(group, node)
     }
 
     fn connected(&self, node: NodeId) -> bool {

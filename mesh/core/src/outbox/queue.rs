@@ -48,8 +48,10 @@ pub(super) struct Queue {
     ahead: BTreeSet<u64>,
     /// The messages that were sent, and may have been handled.
     doubt: BTreeSet<u64>,
-    /// Those that a node may have handled before the queue has left it. No response of the next node clears that.
+    /// The messages that a former node may have handled. No response of the present node clears that doubt.
     doubt_elsewhere: BTreeSet<u64>,
+    /// The time until which that node may still be at work on them.
+    elsewhere_until: Time,
     parked: BTreeMap<u64, Parked>,
     /// The parked messages whose requeueing or deletion is being stored.
     leaving: BTreeMap<u64, Parked>,
@@ -214,7 +216,7 @@ impl Queue {
                 if let Some(lane) = self.lanes.get_mut(&sending.subject) {
                     lane.was_turned_away = not_here;
                 }
-                let wait = self.answered(sending, reply, config, random, actions);
+                let wait = self.answered(now, sending, reply, config, random, actions);
                 wait.map(|wait| now.plus(wait))
             }
         };
@@ -234,6 +236,7 @@ impl Queue {
     /// Handles a reply. Returns the lane's backoff, if it has to wait.
     fn answered(
         &mut self,
+        now: Time,
         sending: &Sending,
         reply: DeliveryReply,
         config: &Config,
@@ -264,6 +267,10 @@ impl Queue {
         });
         let (why, wait) = match stop {
             DeliveryStop::Failed(why) if Reason::Late.matches(&why) => {
+                // The former node may have got it in time, and still wait for the inbox.
+                if now < self.elsewhere_until && self.doubt_elsewhere.contains(first) {
+                    return Some(self.elsewhere_until.since(now));
+                }
                 self.settle(&sending.group, *first, Settled::Expired, actions);
                 return None;
             }

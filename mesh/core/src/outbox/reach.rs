@@ -36,8 +36,8 @@ pub trait Reach {
     fn retries(&self, _: &Group) -> Retries {
         Retries::default()
     }
-    /// See [`Subscriptions::has_inbox`](super::Subscriptions::has_inbox).
-    fn has_inbox(&self, _: &Group) -> bool {
+    /// See [`MessageRouter::has_inbox`](super::MessageRouter::has_inbox).
+    fn has_inbox(&self, _: &Group, _: NodeId) -> bool {
         false
     }
     /// The air gap to the subscriber of a group: see [`MessageRouter::gap`](super::MessageRouter::gap).

@@ -388,6 +388,11 @@ impl<'a> MessageRouter<'a> {
         all.versions_of(app).find(|(at, _)| Some(*at) == running).map_or(all, |(_, found)| found)
     }
 
+    /// Whether the other nodes of `group` would recognize the messages that `node` has handled.
+    pub fn has_inbox(&self, group: &Group, node: NodeId) -> bool {
+        self.subscriptions.has_inbox(group) && self.running(node, &group.app).has_inbox(group)
+    }
+
     /// Whether `site` takes no messages from this node any more. It still handles its own.
     pub fn is_closed(&self, site: &GroupSite) -> bool {
         self.subscriptions.closed_sites.names(site.label(), site.value())

@@ -319,8 +319,8 @@ impl Subscriptions {
         self.retries.get(&group.declared()).copied().unwrap_or_default()
     }
 
-    /// Whether each node that runs the handler of `group` recognizes the messages that another has handled.
-    pub fn has_inbox(&self, group: &Group) -> bool {
+    /// Whether all nodes that run the handler of `group` record its messages in the same inbox.
+    pub(super) fn has_inbox(&self, group: &Group) -> bool {
         self.with_inbox.contains(&group.declared())
     }
 

@@ -44,7 +44,7 @@ struct Roads {
 }
 
 impl Reach for Roads {
-    fn has_inbox(&self, _: &Group) -> bool {
+    fn has_inbox(&self, _: &Group, _: NodeId) -> bool {
         self.has_inbox
     }
 

@@ -130,8 +130,8 @@ impl Reach for ReachNow {
         self.subscriptions.retries(group)
     }
 
-    fn has_inbox(&self, group: &Group) -> bool {
-        self.subscriptions.has_inbox(group)
+    fn has_inbox(&self, group: &Group, node: NodeId) -> bool {
+        self.router().has_inbox(group, self.mesh.present(node))
     }
 
     fn connected(&self, node: NodeId) -> bool {

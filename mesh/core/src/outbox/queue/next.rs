@@ -15,7 +15,7 @@ const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 /// The time for which a queue ignores referrals after that has run out.
 const DRAIN_PAUSE: Duration = Duration::from_secs(60);
 
-/// The same after it has left a stuck node.
+/// The time for which a queue ignores referrals after it has left a stuck node.
 const REFERRAL_PAUSE: Duration = Duration::from_secs(600);
 
 impl Queue {
@@ -169,8 +169,9 @@ impl Queue {
             } else {
                 Some(*self.away.get_or_insert(now))
             };
-            // All senders use the inbox's node, so waiting for it would stop them all beyond the store's failover.
-            let patience = if reach.has_inbox(group) { Duration::ZERO } else { config.move_after };
+            // An inbox recognizes repeated messages on any node, so there is no reason to wait for this one.
+            let patience =
+                if reach.has_inbox(group, node) { Duration::ZERO } else { config.move_after };
             if since.is_none_or(|since| now.since(since) < patience) {
                 return connected.then_some(node);
             }
@@ -201,6 +202,9 @@ impl Queue {
         }
         // Deliveries in flight must finish before anything goes to another node.
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
+        if let Some(away) = self.away.filter(|_| !self.doubt.is_empty()) {
+            self.elsewhere_until = away.plus(config.move_after);
+        }
         self.assign(best);
         self.referral = None;
         self.doubt_elsewhere.append(&mut self.doubt);
@@ -276,28 +280,35 @@ mod tests {
             None
         }
 
-        fn has_inbox(&self, _: &Group) -> bool {
+        fn has_inbox(&self, _: &Group, _: NodeId) -> bool {
             true
         }
     }
 
     #[test]
-    fn the_refusal_of_a_second_node_does_not_clear_the_doubt_about_the_first() {
+    fn a_second_node_does_not_clear_the_doubt_about_the_first() {
         let group: Group = "chain/books".parse().unwrap();
         let config = Config::default();
         let mut queue = Queue::default();
         queue.push(1, &"sales".parse().unwrap(), 1, true);
 
-        let stopped = Some(DeliveryStop::Busy(Reason::Outage.with("no leader")));
-        let refused = SendOutcome::Answered(DeliveryReply { handled: 0, stopped });
-        for (number, outcome) in [(1, SendOutcome::Lost("a timeout".into())), (2, refused)] {
-            let now = Time::since_start(Duration::from_secs(10 * u64::from(number)));
+        let stopped = |why| SendOutcome::Answered(DeliveryReply { handled: 0, stopped: Some(why) });
+        let late = || stopped(DeliveryStop::Failed(Reason::Late.to_string()));
+        for (seconds, node, outcome, expires) in [
+            (10, 1, SendOutcome::Lost("a timeout".into()), false),
+            (20, 2, stopped(DeliveryStop::Busy(Reason::Outage.with("no leader"))), false),
+            (30, 2, late(), false),
+            (50, 2, late(), true),
+        ] {
+            let now = Time::since_start(Duration::from_secs(seconds));
             let mut actions = Vec::new();
-            queue.send(now, &group, &config, 2, &Only(fixture::node(number)), &mut actions);
+            queue.send(now, &group, &config, 2, &Only(fixture::node(node)), &mut actions);
             let Some(Action::Deliver(sending)) = actions.pop() else { panic!("nothing is sent") };
             let mut random = SmallRng::seed_from_u64(1);
             queue.outcome(now, &sending, outcome, &config, &mut random, &mut actions);
-            assert!(queue.is_in_doubt(1), "after node {number}");
+
+            let has_expired = matches!(actions.last(), Some(Action::Settle { .. }));
+            assert_eq!((queue.is_in_doubt(1), has_expired), (true, expires), "at {seconds} s");
         }
     }
 }
