@@ -275,6 +275,7 @@ impl MigrationWatch<'_> {
         let app = &provider.app;
         let mut begun = Instant::now();
         let mut told = None::<Instant>;
+        let mut is_interrupted = false;
         loop {
             let status = async {
                 let lines = asker.ask(node, provider, MIGRATIONS_QUESTION, &digest).await?;
@@ -295,8 +296,10 @@ impl MigrationWatch<'_> {
                     )
                 }
                 Ok(Some(MigrationStatus::Running(step))) => {
-                    // After a failover, the next leader needs that time too.
-                    begun = Instant::now();
+                    // After a failover, the next leader needs that time too. Endless retries must not extend it.
+                    if !is_interrupted {
+                        begun = Instant::now();
+                    }
                     if told.is_none_or(|told| told.elapsed() >= NOTICE_INTERVAL) {
                         eprintln!("wattle: {place} is migrating: {}", shown(&step));
                         told = Some(Instant::now());
@@ -308,7 +311,7 @@ impl MigrationWatch<'_> {
                 Err(ClientError::Refused(error)) if error.kind == Some(ErrorKind::NotAllowed) => {
                     return Ok(Some(format!("{place}: {}", error.error)));
                 }
-                _ if !is_settled => {}
+                _ if !is_settled => is_interrupted |= told.is_some(),
                 Ok(Some(MigrationStatus::Unreachable(why))) => {
                     bail!(
                         "`{app}` is declared, but {place} can't be migrated yet, and keeps trying: {why}"
