@@ -210,7 +210,7 @@ impl Queue {
                 None
             }
             SendOutcome::Answered(reply) => {
-                (self.lost, self.held_until) = (0, Time::ZERO);
+                (self.lost, self.held_until, self.away) = (0, Time::ZERO, None);
                 let not_here = matches!(reply.stopped, Some(DeliveryStop::NotHere));
                 self.refused = not_here.then(|| self.refused.unwrap_or(now));
                 if let Some(lane) = self.lanes.get_mut(&sending.subject) {

@@ -113,7 +113,12 @@ fn handlers(app: &App) -> impl Iterator<Item = (LocalName, &Option<String>, &Lab
 fn shares_inbox(app: &App, spec: &SubscriptionSpec) -> bool {
     let inbox = spec.inbox.as_ref().and_then(|name| app.providers.get(name));
     let handler = app.components.get(&spec.component);
-    inbox.is_some_and(|inbox| inbox.per.is_none() || handler.is_some_and(|it| it.per == inbox.per))
+    // Some of them may still run the previous version.
+    let mut previous = app.update.iter().flat_map(|update| &update.previous.subscriptions);
+    previous.all(|old| old.group != spec.group || old.inbox == spec.inbox)
+        && inbox.is_some_and(|inbox| {
+            inbox.per.is_none() || handler.is_some_and(|it| it.per == inbox.per)
+        })
 }
 
 /// `previous` with the groups that only `next` has, so that their messages wait for its return from a provisional rollback.
@@ -562,6 +567,12 @@ mod tests {
             let all = Subscriptions::new([&app]);
             assert_eq!(all.has_inbox(&"shop/web".parse().unwrap()), is_shared);
             assert!(!all.has_inbox(&"shop/ledger".parse().unwrap()));
+
+            let at = Hlc { millis: 1, counter: 0 };
+            let update =
+                Update::new("2".into(), with_broker(), at, UpdatePolicy::default(), UnixMillis(2));
+            app.update = Some(Box::new(update));
+            assert!(!Subscriptions::new([&app]).has_inbox(&"shop/web".parse().unwrap()));
         }
     }
 

@@ -202,8 +202,8 @@ impl Queue {
         }
         // Deliveries in flight must finish before anything goes to another node.
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
-        if let Some(away) = self.away.filter(|_| !self.doubt.is_empty()) {
-            self.elsewhere_until = away.plus(config.move_after);
+        if let Some(since) = self.away.or(self.refused).filter(|_| !self.doubt.is_empty()) {
+            self.elsewhere_until = since.plus(config.move_after);
         }
         self.assign(best);
         self.referral = None;

@@ -90,6 +90,26 @@ fn only_a_group_with_an_inbox_leaves_a_lost_node_without_waiting() {
 }
 
 #[test]
+fn an_earlier_absence_of_a_node_does_not_shorten_the_wait_for_it() {
+    let mut sender = Sender::new(&["sales", "returns"]);
+    let present = sender.roads.clone();
+    let absent = Roads { connected: [LEADER].into(), serving: vec![LEADER], ..Roads::default() };
+    let [first, second] = sender.begin(0).try_into().unwrap();
+    sender.end(&first, handled(), None);
+    sender.roads = absent.clone();
+    assert_eq!(sender.begin(0), []);
+
+    sender.roads = present;
+    sender.end(&second, handled(), None);
+    for sending in sender.begin(60_000) {
+        sender.end(&sending, SendOutcome::Lost("a timeout".into()), None);
+    }
+    sender.roads = absent;
+    assert_eq!(sender.begin(10_000), []);
+    assert_eq!(sender.begin(30_000)[0].node, LEADER);
+}
+
+#[test]
 fn a_referral_to_a_node_that_does_not_run_the_handler_is_ignored() {
     let mut sender = Sender::new(&["sales"]);
     sender.roads.serving = vec![NEAREST];
