@@ -41,6 +41,8 @@ pub enum Reason<'a> {
     Late,
     /// An inbox lacks messages that it has acknowledged. The detail has a digit for each that was named, 0 if it lacks that one.
     InboxBehind,
+    /// The database of an inbox has failed. It follows the name of the handler.
+    InboxFailed,
     /// A subscriber does not have the inbox that the sender expects. The detail is the name of its own, if it has one.
     OtherInbox,
     /// A node refuses a delivery because the group does not take its subject. The group precedes it, and the subject follows.
@@ -124,6 +126,7 @@ impl fmt::Display for Reason<'_> {
             Self::Rejected => f.write_str("rejected: "),
             Self::Late => f.write_str("the deadline of the message has passed"),
             Self::InboxBehind => f.write_str("the inbox lacks earlier messages: "),
+            Self::InboxFailed => f.write_str(" could not record the message in its inbox: "),
             Self::OtherInbox => f.write_str("the subscriber has another inbox: "),
             Self::NotSubscribed => f.write_str(" is not known here to subscribe to "),
             Self::Unverified => f.write_str("the message is refused: "),
@@ -177,6 +180,7 @@ impl Reason<'_> {
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
             Self::Migrated
             | Self::LeaderChanged
+            | Self::InboxFailed
             | Self::UnknownKey
             | Self::NotSubscribed
             | Self::ProgramUnhealthy

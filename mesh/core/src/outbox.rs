@@ -110,7 +110,7 @@ pub use self::provenance::{
 };
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
-pub use self::referral::inbox_to_refer_to;
+pub use self::referral::node_to_refer_to;
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
 pub use self::router::{MessageRouter, MissingSubscriber, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;

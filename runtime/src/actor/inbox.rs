@@ -203,7 +203,7 @@ impl Actor {
     /// The error of a message whose inbox has failed. Reports an outage to the watch of `context`.
     fn not_recorded(&self, context: &CallContext, error: &SqlError) -> CallError {
         context.note_sql(error);
-        let message = format!("{} could not record the message in its inbox: {error}", self.id());
+        let message = format!("{}{}", self.id(), Reason::InboxFailed.with(error));
         CallError::new(ErrorKind::Trapped, message)
     }
 }

@@ -139,9 +139,12 @@ impl Queue {
         }
     }
 
-    pub(super) fn refer(&mut self, node: NodeId) {
+    /// Notes that the node `by` has referred to `node`.
+    pub(super) fn refer(&mut self, by: NodeId, node: NodeId) {
         if self.node != Some(node) {
             self.referral.get_or_insert(Referral { node, drains_until: None }).node = node;
+        } else if by == node {
+            self.stalled_since = None;
         }
     }
 

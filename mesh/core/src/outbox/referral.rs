@@ -5,6 +5,9 @@
 //! receiver *refers* its sender to that node. It does so for a single message too: once a burst has begun, the deliveries that
 //! would carry the referral wait for that lock themselves.
 //!
+//! A sender leaves a node whose handler lacks a dependency for long. That is of no use if the dependency is the inbox, and the
+//! node serves it: senders on other nodes would only hold its lock for longer. That node therefore refers to itself.
+//!
 //! A referral is only a preference among the nodes that run the handler, so it needs no proof. The queue follows it when none of
 //! its messages is in doubt.
 
@@ -17,20 +20,24 @@ use super::inbox_entry::inbox_of;
 use super::{Outbox, Sending};
 use crate::desired_state::DesiredState;
 
-/// The inbox of `group`, if its `reply` should name the node that serves that store.
-pub fn inbox_to_refer_to(
+/// The node that the receiver `me` names with its `reply`. `serving_node` finds the node of a store.
+pub fn node_to_refer_to(
+    me: NodeId,
     desired: &DesiredState,
-    component: &ComponentId,
-    group: &Group,
+    (component, group): (&ComponentId, &Group),
     reply: &DeliveryReply,
-) -> Option<ComponentId> {
-    let may_move = match &reply.stopped {
-        None => true,
-        // The wait for the write lock may have timed out. Other refusals leave messages in doubt, and those can't move.
-        Some(DeliveryStop::Busy(why)) => Reason::Outage.matches(why),
-        Some(_) => false,
+    serving_node: impl FnOnce(&ComponentId) -> Option<NodeId>,
+) -> Option<NodeId> {
+    let has_inbox_failed = match &reply.stopped {
+        None => false,
+        Some(DeliveryStop::Busy(why)) if Reason::Outage.matches(why) => {
+            Reason::InboxFailed.matches(why)
+        }
+        // Other refusals leave messages in doubt, and those can't move.
+        Some(_) => return None,
     };
-    Some(may_move.then(|| inbox_of(desired, component, group))??.store)
+    let node = serving_node(&inbox_of(desired, component, group)?.store)?;
+    (node != me || has_inbox_failed).then_some(node)
 }
 
 impl Outbox {
@@ -39,7 +46,7 @@ impl Outbox {
         // The messages of a bundle stay with the node that a later bundle expects.
         let key = sending.on_behalf.is_none().then(|| QueueKey::own(sending.group.clone()));
         if let Some(queue) = key.and_then(|key| self.queues.get_mut(&key)) {
-            queue.refer(node);
+            queue.refer(sending.node, node);
         }
     }
 }

@@ -16,8 +16,8 @@ use wattle_contracts::message::{
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
     Arrival, Conditions, Handling, Inbox, Next, OriginRefusal, Pass, Provenance, Refused, Turn,
-    TurnRequest, Turns, WRAPPED_DELIVERY_FUNCTION, check_delivery, inbox_to_refer_to,
-    is_from_publisher, is_passed_on,
+    TurnRequest, Turns, WRAPPED_DELIVERY_FUNCTION, check_delivery, is_from_publisher, is_passed_on,
+    node_to_refer_to,
 };
 
 use super::counts::one_more;
@@ -98,7 +98,9 @@ impl Messenger {
         reply: &DeliveryReply,
     ) -> Option<NodeId> {
         let handler = &self.inner.handler;
-        handler.serving_node(&inbox_to_refer_to(&handler.desired(), component, group, reply)?)
+        let serving_node =
+            |store: &ComponentId| Some(self.inner.mesh.present(handler.serving_node(store)?));
+        node_to_refer_to(self.me(), &handler.desired(), (component, group), reply, serving_node)
     }
 
     async fn reply_to(

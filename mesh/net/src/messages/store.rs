@@ -176,7 +176,7 @@ pub trait MessageHandler: Send + Sync + 'static {
         Arc::default()
     }
 
-    /// The other node that serves `store`, if this one knows it.
+    /// The node that serves `store`, if this one knows it.
     fn serving_node(&self, _store: &ComponentId) -> Option<NodeId> {
         None
     }

@@ -75,12 +75,15 @@ impl MessageHandler for LocalHandlers {
         let router = self.router.upgrade()?;
         let desired = router.state.desired();
         let Ok(Target::Provider(spec)) = desired.target(store) else { return None };
-        let node = match router.providers.access(store, spec.replication_mode()) {
-            ReplicaAccess::Here(_) => None,
-            ReplicaAccess::Elsewhere => router.providers.replicas().last_leader(store),
+        match router.providers.access(store, spec.replication_mode()) {
+            ReplicaAccess::Here(_) => Some(router.state.id()),
+            ReplicaAccess::Elsewhere => router
+                .providers
+                .replicas()
+                .last_leader(store)
+                .filter(|node| *node != router.state.id()),
             ReplicaAccess::Unreplicated => spec.node,
-        };
-        node.filter(|node| *node != router.state.id())
+        }
     }
 
     fn note_refused(&self, from: NodeId, target: &str, error: &CallError) {

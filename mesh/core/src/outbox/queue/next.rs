@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{Envelope, Group};
+use wattle_contracts::wire::reasons::Reason;
 
 use super::{LaneState, Queue, State};
 use crate::outbox::{Action, Config, Reach, Sending};
@@ -193,7 +194,10 @@ impl Queue {
                 let next = serving.iter().copied().min_by_key(|other| (*other <= node, *other));
                 self.assign(next.unwrap_or(node));
                 self.stalled_since = None;
-                self.refers_from = now.plus(REFERRAL_PAUSE);
+                // An inbox that is back needs its senders on its node at once, since they all have a backlog.
+                if !self.problem.as_ref().is_some_and(|why| Reason::InboxFailed.matches(why)) {
+                    self.refers_from = now.plus(REFERRAL_PAUSE);
+                }
             } else if let Some(referred) = referral {
                 self.assign(referred);
                 self.stalled_since = None;
@@ -258,7 +262,6 @@ mod tests {
     use rand::SeedableRng as _;
     use rand::rngs::SmallRng;
     use wattle_contracts::message::{DeliveryReply, DeliveryStop, GroupSite};
-    use wattle_contracts::wire::reasons::Reason;
 
     use super::*;
     use crate::outbox::{OutboxTime, SendOutcome};

@@ -67,6 +67,32 @@ fn handled() -> SendOutcome {
     SendOutcome::Answered(DeliveryReply { handled: 4, stopped: None })
 }
 
+fn locked() -> SendOutcome {
+    let why = format!("chain/office{}", Reason::InboxFailed.with("database is locked"));
+    let stopped = Some(DeliveryStop::Busy(Reason::Outage.with(why)));
+    SendOutcome::Answered(DeliveryReply { handled: 0, stopped })
+}
+
+#[test]
+fn a_queue_stays_with_a_node_that_serves_the_busy_inbox() {
+    let mut sender = Sender::new(&["sales"]);
+    sender.deliver(handled(), Some(LEADER));
+    for _ in 0..10 {
+        assert_eq!(sender.deliver(locked(), Some(LEADER)), LEADER);
+    }
+}
+
+#[test]
+fn a_queue_follows_a_referral_at_once_after_an_outage_of_the_inbox() {
+    let mut sender = Sender::new(&["sales"]);
+    sender.deliver(handled(), Some(LEADER));
+    for _ in 0..3 {
+        assert_eq!(sender.deliver(locked(), None), LEADER);
+    }
+    assert_eq!(sender.deliver(handled(), Some(LEADER)), NEAREST);
+    assert_eq!(sender.deliver(handled(), None), LEADER);
+}
+
 #[test]
 fn a_queue_follows_a_referral_once_no_message_is_in_doubt() {
     let mut sender = Sender::new(&["sales"]);
