@@ -50,3 +50,44 @@ impl Outbox {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::record::{App, SubscriptionSpec};
+
+    use super::*;
+    use crate::routing::fixture;
+
+    #[test]
+    fn a_node_refers_to_itself_only_if_its_inbox_has_failed() {
+        let component: ComponentId = "chain/office".parse().unwrap();
+        let group: Group = "chain/sales".parse().unwrap();
+        let mut app = App::new(component.app.clone());
+        app.subscriptions.push(SubscriptionSpec {
+            component: component.name.clone(),
+            subjects: vec!["sales.>".parse().unwrap()],
+            group: group.name.clone(),
+            provider: None,
+            inbox: Some("books".parse().unwrap()),
+            retries: Default::default(),
+        });
+        let desired = fixture::desired(app);
+        let me = fixture::node(1);
+
+        let outage = |why: &str| Some(DeliveryStop::Busy(Reason::Outage.with(why)));
+        for (stopped, to_other, to_itself) in [
+            (None, true, false),
+            (outage("the printer is unreachable"), true, false),
+            (outage(&Reason::InboxFailed.with("database is locked")), true, true),
+            (Some(DeliveryStop::Busy("too many calls".into())), false, false),
+            (Some(DeliveryStop::Failed("it has trapped".into())), false, false),
+        ] {
+            let reply = DeliveryReply { handled: 0, stopped };
+            for (serving, refers) in [(fixture::node(2), to_other), (me, to_itself)] {
+                let named =
+                    node_to_refer_to(me, &desired, (&component, &group), &reply, |_| Some(serving));
+                assert_eq!(named, refers.then_some(serving), "{reply:?}");
+            }
+        }
+    }
+}
