@@ -124,6 +124,14 @@ pub struct Redial {
     budget: TokenBucket,
 }
 
+/// The node that `target` names, or to which its `entry` has last led.
+fn node_at(target: &DialTarget, entry: &Entry) -> Option<NodeId> {
+    match target {
+        DialTarget::Node(node) => Some(*node),
+        DialTarget::Address(_) => entry.led_to(),
+    }
+}
+
 impl Redial {
     /// No target yet. `me` is never dialled.
     pub fn new(me: NodeId, config: Config) -> Self {
@@ -437,6 +445,11 @@ impl Redial {
         DialSlots { all: self.at_once, sure, hints: self.dialling.len() - sure }
     }
 
+    /// The node that `target` names, or to which it has last led.
+    pub fn leads_to(&self, target: &DialTarget) -> Option<NodeId> {
+        node_at(target, self.targets.get(target)?)
+    }
+
     fn is_linked(&self, target: &DialTarget, entry: &Entry) -> bool {
         match target {
             DialTarget::Node(node) => self.linked.contains(node),
@@ -455,11 +468,8 @@ impl Redial {
     }
 
     fn is_allowed(&self, target: &DialTarget, entry: &Entry) -> bool {
-        let leads_to = match target {
-            DialTarget::Node(node) => Some(*node),
-            DialTarget::Address(_) => entry.led_to(),
-        };
-        !leads_to.is_some_and(|node| self.resting.contains(&node)) && !self.barred.contains(target)
+        !node_at(target, entry).is_some_and(|node| self.resting.contains(&node))
+            && !self.barred.contains(target)
     }
 
     fn is_wanted(&self, target: &DialTarget, entry: &Entry) -> bool {

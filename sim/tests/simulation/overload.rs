@@ -36,6 +36,15 @@ fn chain(seed: u64) -> SimulatedMesh {
     mesh
 }
 
+/// Runs a component on a node of the office, and returns a till without a connection to it, and that node.
+fn serve_apart(mesh: &mut SimulatedMesh) -> (usize, usize) {
+    let is_apart = |(till, office): &(usize, usize)| !mesh.is_linked(*till, *office);
+    let mut pairs = SHOPS.flat_map(|till| OFFICE.map(move |office| (till, office)));
+    let (till, office) = pairs.find(is_apart).unwrap();
+    serve_at(mesh, office);
+    (till, office)
+}
+
 fn suspicions(mesh: &mut SimulatedMesh) -> usize {
     let is_doubt = |to| matches!(to, NodeStatus::Suspect | NodeStatus::Unreachable);
     let seen = mesh.take_seen();
@@ -120,10 +129,7 @@ fn punctual_shops_wait_for_an_office_that_has_announced_its_lateness() {
 #[test]
 fn no_node_is_suspected_because_an_idle_connection_was_closed() {
     let mut mesh = chain(1);
-    let is_apart = |(till, office): &(usize, usize)| !mesh.is_linked(*till, *office);
-    let mut pairs = SHOPS.flat_map(|till| OFFICE.map(move |office| (till, office)));
-    let (till, office) = pairs.find(is_apart).unwrap();
-    serve_at(&mut mesh, office);
+    let (till, office) = serve_apart(&mut mesh);
 
     for _ in 0..2 {
         assert_eq!(failures(&mut mesh, till, 2), 0);
@@ -132,4 +138,16 @@ fn no_node_is_suspected_because_an_idle_connection_was_closed() {
         assert!(!mesh.is_linked(till, office));
         assert_eq!(suspicions(&mut mesh), 0);
     }
+}
+
+#[test]
+fn a_till_whose_calls_go_through_the_bridges_is_slow_to_dial_over_tcp() {
+    let mut mesh = chain(1);
+    let (till, office) = serve_apart(&mut mesh);
+    mesh.block_udp(NodeSet::of([till]), NodeSet::of([office]));
+
+    assert_eq!(failures(&mut mesh, till, 1), 0);
+    assert!(!mesh.is_linked(till, office));
+    assert_eq!(failures(&mut mesh, till, 2), 0);
+    assert!(mesh.is_linked(till, office));
 }

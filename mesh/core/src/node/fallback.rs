@@ -30,9 +30,9 @@ use crate::token_bucket::TokenBucket;
 /// QUIC's head start on a local network.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// QUIC's head start while this node is overloaded. A slow handshake then says nothing about UDP, and a second one would
-/// add to the load.
-const LATE_HEAD_START: Duration = Duration::from_secs(4);
+/// QUIC's head start while this node is overloaded, or while calls reach the target through the bridges. A second handshake
+/// would then only add to the load of a busy node.
+const LONG_HEAD_START: Duration = Duration::from_secs(4);
 
 /// Maximum number of false alarms that count: TCP then waits 4 s longer.
 const MAX_FALSE_ALARMS: u32 = 3;
@@ -199,7 +199,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         if !dial.addresses.iter().any(|address| Transport::Tcp.is_offered_at(address)) {
             return;
         }
-        let base = if self.health.is_late() { LATE_HEAD_START } else { HEAD_START };
+        let node = self.addresses().leads_to(&dial.target);
+        let is_relayed = node.is_some_and(|node| self.cells.gateways().contains_key(&node));
+        let base = if is_relayed || self.health.is_late() { LONG_HEAD_START } else { HEAD_START };
         let wait = match dial.target {
             DialTarget::Node(node) => {
                 let round_trip = self.membership.node(node).and_then(|one| one.round_trip());
