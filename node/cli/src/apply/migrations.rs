@@ -10,7 +10,9 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
-use wattle_contracts::record::{App, Migrations, ProviderKind, ProviderSpec, VersionHealth};
+use wattle_contracts::record::{
+    App, Migrations, ProviderKind, ProviderSpec, StoreInstance, VersionHealth,
+};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
@@ -206,14 +208,14 @@ impl MigrationWatch<'_> {
             // A new leader repeats the migrations.
             let asked = leaders_of(&listed);
             let begun = Instant::now();
-            listed = list().await?;
-            while leaders_of(&listed).is_empty() && begun.elapsed() < SETTLE_TIME && !self.is_late()
-            {
-                tokio::time::sleep(POLL_INTERVAL).await;
+            loop {
                 listed = list().await?;
-            }
-            if leaders_of(&listed).is_subset(&asked) {
-                return outcome;
+                let may_wait = begun.elapsed() < SETTLE_TIME && !self.is_late();
+                match failover(&asked, &leaders_of(&listed)) {
+                    Failover::Done => break,
+                    Failover::UnderWay if may_wait => tokio::time::sleep(POLL_INTERVAL).await,
+                    Failover::UnderWay | Failover::None => return outcome,
+                }
             }
             failovers -= 1;
         }
@@ -234,7 +236,7 @@ impl MigrationWatch<'_> {
             }
             None => vec![nodes.nodes.iter().collect()],
         };
-        let leaders = leaders_of(listed);
+        let leaders: BTreeSet<NodeId> = leaders_of(listed).into_values().collect();
         let serving = listed.iter().filter(|one| one.problem.is_none());
         let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
         let server = |site: &[&NodeInfo]| match spec.replication {
@@ -329,6 +331,44 @@ impl MigrationWatch<'_> {
     }
 }
 
-fn leaders_of(stores: &[DeclaredStore]) -> BTreeSet<NodeId> {
-    stores.iter().filter_map(|one| one.replication.as_ref()?.leader).collect()
+/// The change of a store's leaders since they were asked.
+#[derive(Debug, PartialEq, Eq)]
+enum Failover {
+    None,
+    /// A site that was asked has no leader. Another round would skip it, and so lose its error.
+    UnderWay,
+    Done,
+}
+
+fn failover<Site: Ord>(asked: &BTreeMap<Site, NodeId>, now: &BTreeMap<Site, NodeId>) -> Failover {
+    if now.is_empty() || asked.keys().any(|site| !now.contains_key(site)) {
+        Failover::UnderWay
+    } else if now == asked {
+        Failover::None
+    } else {
+        Failover::Done
+    }
+}
+
+fn leaders_of(stores: &[DeclaredStore]) -> BTreeMap<StoreInstance, NodeId> {
+    let leader = |one: &DeclaredStore| one.replication.as_ref()?.leader;
+    stores.iter().filter_map(|one| Some((one.instance.clone(), leader(one)?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_is_repeated_only_if_it_asks_all_sites_again() {
+        let leaders = |all: &[(&'static str, u8)]| -> BTreeMap<_, _> {
+            all.iter().map(|&(site, node)| (site, NodeId::from_bytes([node; 32]))).collect()
+        };
+        let asked = leaders(&[("north", 1), ("south", 3)]);
+
+        assert_eq!(failover(&asked, &asked), Failover::None);
+        assert_eq!(failover(&asked, &leaders(&[("north", 2), ("south", 3)])), Failover::Done);
+        assert_eq!(failover(&asked, &leaders(&[("north", 2)])), Failover::UnderWay);
+        assert_eq!(failover(&leaders(&[]), &leaders(&[])), Failover::UnderWay);
+    }
 }
