@@ -261,13 +261,14 @@ pub async fn run_all(
 impl From<SqlError> for BackendError {
     fn from(error: SqlError) -> Self {
         let variant: Variant = match error.kind {
-            _ if error.is_temporary() => Self::Unreachable,
+            SqlErrorKind::Unavailable | SqlErrorKind::Busy => Self::Unreachable,
+            SqlErrorKind::RolledBack if error.is_temporary() => Self::Unreachable,
             SqlErrorKind::Refused => Self::Denied,
             SqlErrorKind::Constraint
             | SqlErrorKind::Syntax
             | SqlErrorKind::NoSuchTable
             | SqlErrorKind::TooLarge => Self::Rejected,
-            _ => Self::Other,
+            SqlErrorKind::RolledBack | SqlErrorKind::Other => Self::Other,
         };
         variant(error.why.into())
     }

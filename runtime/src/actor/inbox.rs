@@ -29,9 +29,6 @@ use crate::host_services::{CallContext, IncomingMessage, OutageWatch, SqlTransac
 /// Time after which a batch takes no further message, since it holds the database's write lock.
 const MAX_BATCH_TIME: Duration = Duration::from_millis(20);
 
-/// A message that has waited this long for the lock gets no followers. Many batches in a row would make other writers time out.
-const MAX_LOCK_WAIT: Duration = Duration::from_secs(1);
-
 /// An open transaction with handled messages.
 struct Batch {
     /// The part of the newest message.
@@ -134,12 +131,9 @@ impl Actor {
         let failed = |error: SqlError| self.not_recorded(&own, &error);
         let database = self.shared.host_services.sql(self.id(), &entry.database).map_err(failed)?;
 
-        let asked = self.shared.now();
         let inbox =
             InboxTransaction::open(&*database, &entry.database, &own).await.map_err(failed)?;
-        let opened = self.shared.now();
-        let is_crowded = opened.saturating_sub(asked) > MAX_LOCK_WAIT;
-        let closes = if is_crowded { opened } else { opened + MAX_BATCH_TIME };
+        let closes = self.shared.now() + MAX_BATCH_TIME;
 
         let handled = match self.handle_in(&inbox, context, message, &entry).await {
             Ok(()) => inbox.finish(&own, true).await.map_err(failed),

@@ -16,6 +16,11 @@ use crate::backends::{BackendSource, LocalProvider, Service};
 /// Maximum duration of a transaction, whose locks block others.
 pub const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(30);
 
+tokio::task_local! {
+    /// The time at which the current request is cancelled, for a backend that would rather refuse it earlier.
+    pub(super) static DEADLINE: Instant;
+}
+
 /// The databases of all providers that a node serves.
 pub struct ServedDatabases<'a, B> {
     /// The serving node.
@@ -61,7 +66,7 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
                 Op::RollBack(id) => Ok(roll_back(transactions, &owner, id, until).await),
             }
         };
-        reply_by(until, done).await
+        reply_by(until, DEADLINE.scope(until, done)).await
     }
 
     async fn open(

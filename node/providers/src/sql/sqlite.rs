@@ -26,6 +26,7 @@ mod statement;
 mod sync_mark;
 mod transfer;
 mod vfs;
+mod write_line;
 
 use std::collections::HashMap;
 use std::fs;

@@ -17,13 +17,14 @@ use wattle_node_storage::state::{GatePass, StoreGate, StoreSealed};
 use wattle_runtime::PendingCommits;
 
 use super::check::{damaged, is_damage};
-use super::connection::{BUSY_TIMEOUT, Guarded};
+use super::connection::Guarded;
 use super::handoff::Handoff;
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 use super::replica::View;
 use super::shared_syncs::SharedSyncs;
 use super::statement::explain;
+use super::write_line::WriteLine;
 
 /// Maximum number of connections. One writes at a time, while the others read.
 pub(super) const MAX_CONNECTIONS: usize = 8;
@@ -49,8 +50,7 @@ pub(super) struct Pool {
     idle: Mutex<Vec<Guarded>>,
     permits: Arc<Semaphore>,
     operator_permits: Arc<Semaphore>,
-    /// The one turn to write. SQLite's own waiters sleep and retry, so under load newcomers would take its lock first.
-    writers: Arc<Semaphore>,
+    writers: WriteLine,
     /// Number of times that the waiting writers were dismissed.
     dismissals: AtomicU64,
     handoff: Arc<Handoff>,
@@ -128,7 +128,7 @@ impl Pool {
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             operator_permits: Arc::new(Semaphore::new(MAX_OPERATOR_CONNECTIONS)),
-            writers: Arc::new(Semaphore::new(1)),
+            writers: WriteLine::new(),
             dismissals: AtomicU64::new(0),
             handoff: Arc::default(),
             written: Arc::default(),
@@ -242,10 +242,10 @@ impl Access {
 
     /// A connection with the turn to write. Writers get it in the order of their arrival, and hold no connection until then.
     pub(super) async fn writer(&self) -> Result<InUse, SqlError> {
-        if self.pool.writers.available_permits() == 0 {
+        if self.pool.writers.is_taken() {
             self.pool.syncs.note_waiting_writer();
         }
-        let Ok(Ok(turn)) = timeout(BUSY_TIMEOUT, self.writers().acquire_owned()).await else {
+        let Some(turn) = self.pool.writers.turn().await else {
             return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
         };
         if self.is_dismissed() {
@@ -260,7 +260,7 @@ impl Access {
 
     /// The turn to write, if it is free and this request is not dismissed.
     pub(super) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
-        self.writers().try_acquire_owned().ok().filter(|_| !self.is_dismissed())
+        self.pool.writers.try_turn().filter(|_| !self.is_dismissed())
     }
 
     /// Waits until all commits so far are durable.
@@ -273,11 +273,6 @@ impl Access {
 
     fn is_dismissed(&self) -> bool {
         self.dismissals != self.pool.dismissals.load(Ordering::Acquire)
-    }
-
-    /// The queue for the turn to write.
-    fn writers(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.pool.writers)
     }
 }
 
