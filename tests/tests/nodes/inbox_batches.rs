@@ -165,9 +165,8 @@ async fn a_handler_sees_nothing_that_an_earlier_one_has_left_on_the_connection()
     has_booked(&node, "books", "a 0 b").await;
 }
 
-#[tokio::test]
-async fn single_messages_move_to_the_node_that_serves_their_inbox() {
-    let mesh = TestMesh::new().await;
+/// Starts a shop whose messages go to the second node, while the third serves their inbox and runs the handler too.
+async fn start_apart(mesh: &TestMesh) -> [TestNode; 3] {
     let [shop, front, back] =
         Up::start_all(["shop", "front", "back"].map(|it| mesh.node(it))).await;
     meet(&[&shop, &front, &back], PATIENCE).await;
@@ -176,7 +175,7 @@ async fn single_messages_move_to_the_node_that_serves_their_inbox() {
             format!("wasm = \"clerk.wasm\"\non = {{ name = {names} }}\nreplicas = \"all\"");
         let manifest = ManifestText::new(MANIFEST).with("wasm = \"OFFICE.wasm\"", &placed);
         let manifest = manifest.on("component.till", "shop").on("provider.shop", "shop");
-        let manifest = manifest.on("provider.books", "back").write(&mesh, "chain.toml").await;
+        let manifest = manifest.on("provider.books", "back").write(mesh, "chain.toml").await;
         shop.run(&manifest, "chain/till", &shop).await;
         shop.sees_running("chain/office", nodes).await;
     };
@@ -187,6 +186,29 @@ async fn single_messages_move_to_the_node_that_serves_their_inbox() {
     publish(&shop, &[book("first")]).await;
     counts(&[&front], "messages_handled").await;
     run_handler_on(r#"["front", "back"]"#, &[&front, &back]).await;
+    [shop, front, back]
+}
+
+#[tokio::test]
+async fn a_backlog_moves_to_the_node_that_serves_its_inbox() {
+    let mesh = TestMesh::new().await;
+    let [shop, _front, back] = start_apart(&mesh).await;
+
+    let sales: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+    publish(&shop, &sales.iter().map(|sale| book(sale)).collect::<Vec<_>>()).await;
+    let expected = format!("first {}", sales.join(" "));
+    eventually("each is booked once, and in order", PATIENCE, async || {
+        let found = sql(&shop, "books", BOOKED).await;
+        holds(found == expected, found)
+    })
+    .await;
+    counts(&[&back], "messages_handled").await;
+}
+
+#[tokio::test]
+async fn single_messages_move_to_the_node_that_serves_their_inbox() {
+    let mesh = TestMesh::new().await;
+    let [shop, _front, back] = start_apart(&mesh).await;
 
     let mut expected = String::from("first");
     for sale in ["second", "third"] {
