@@ -149,8 +149,18 @@ impl Browser {
 
     /// Waits until an expression in the page has this value.
     pub async fn shows(&mut self, expression: &str, expected: impl Into<Value>) {
+        self.shows_within(PATIENCE, expression, expected).await;
+    }
+
+    /// Like [`Self::shows`], for something that the product delays on purpose.
+    pub async fn shows_within(
+        &mut self,
+        within: Duration,
+        expression: &str,
+        expected: impl Into<Value>,
+    ) {
         let expected = expected.into();
-        eventually(&format!("{expression} is {expected}"), PATIENCE, async || {
+        eventually(&format!("{expression} is {expected}"), within, async || {
             let value = self.value(expression).await;
             holds(value == expected, value)
         })

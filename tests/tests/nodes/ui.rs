@@ -1,5 +1,7 @@
 //! The dashboard (`wattle ui`), in a browser.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use wattle_tests::browser::{self, Browser};
 use wattle_tests::http::get;
@@ -9,6 +11,9 @@ use wattle_tests::ui::Ui;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::wire::Wires;
 use wattle_tests::{TestMesh, Up, requirement};
+
+/// The time for which a site must be silent before that problem has begun.
+const SILENCE_HOLD: Duration = Duration::from_secs(20);
 
 const MANIFEST: &str = r#"app = "bad"
 
@@ -268,7 +273,9 @@ async fn a_site_has_a_page_and_only_that_page_asks_over_its_metered_line() {
     browser.picture("site").await;
 
     till.kill();
-    browser.shows(&has("Timeline", "Began: no contact with"), true).await;
+    browser
+        .shows_within(PATIENCE + SILENCE_HOLD, &has("Timeline", "Began: no contact with"), true)
+        .await;
     browser.value("location.hash = '#/'").await;
     browser.shows(&texts("h1.unknown"), json!(["No contact with north."])).await;
     browser.shows(&texts(".problems .sentence"), json!(["no contact with north"])).await;
