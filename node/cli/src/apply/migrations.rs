@@ -198,8 +198,8 @@ impl MigrationWatch<'_> {
         let mut listed = list().await?;
         let mut failovers =
             if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
+        let mut outcome = self.wait_at_sites((provider, digest), spec, &listed).await;
         loop {
-            let outcome = self.wait_at_sites((provider, digest), spec, &listed).await;
             let has_failed = outcome.as_ref().is_err_and(anyhow::Error::is::<MigrationFailure>);
             if matches!(outcome, Ok(None)) || has_failed || failovers == 0 || self.is_late() {
                 return outcome;
@@ -218,6 +218,12 @@ impl MigrationWatch<'_> {
                 }
             }
             failovers -= 1;
+
+            let again = self.wait_at_sites((provider, digest), spec, &listed).await;
+            // A site that does not respond has not overcome its error.
+            if outcome.is_ok() || !matches!(again, Ok(Some(_))) {
+                outcome = again;
+            }
         }
     }
 
