@@ -54,7 +54,7 @@ impl Default for MemoryDatabases {
 }
 
 impl MemoryDatabases {
-    /// The time for which the embedded backend waits for another writer. These databases fail as busy at once instead.
+    /// The time for which the embedded backend waits for one other writer. These databases fail as busy at once instead.
     pub const BUSY_TIMEOUT: Duration = BUSY_TIMEOUT;
 
     /// Whether `statement` is valid and may change `database`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
 use rusqlite::InterruptHandle;
 use tokio::runtime::Handle;
@@ -245,7 +246,8 @@ impl Access {
         if self.pool.writers.is_taken() {
             self.pool.syncs.note_waiting_writer();
         }
-        let Some(turn) = self.pool.writers.turn().await else {
+        let is_moving = || self.pool.gate.draining().now_or_never().is_some();
+        let Some(turn) = self.pool.writers.turn(is_moving).await else {
             return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
         };
         if self.is_dismissed() {
