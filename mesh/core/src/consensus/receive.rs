@@ -70,6 +70,7 @@ impl Replica {
             }
             // A leader that pings has ceased to lead, which a sleeping follower would not notice.
             Some(_) if body == Body::Ping && from == self.raft.raft.leader_id => {
+                self.timing.note_vacancy();
                 return self.wake(now);
             }
             None if body != Body::Lost && from != 0 => self.turn_away(now, sender),
@@ -154,6 +155,9 @@ impl Replica {
         if kind == RaftKind::HeartbeatResponse && !self.timing.is_asleep() {
             self.note_responder(from);
         }
+        if !is_current && !message.entries.is_empty() {
+            self.timing.note_needless_election(now);
+        }
         self.note_message(now, from, &message);
 
         let was_leader = self.is_leader();
@@ -164,6 +168,9 @@ impl Replica {
         }
         if was_leader && !self.is_leader() {
             self.note_decision_in(term_before, Action::StepDown, Cause::LaterTerm);
+            if self.committed < last {
+                self.timing.note_needless_election(now);
+            }
         }
         // Raft ignores a handover that comes late.
         if kind == RaftKind::TimeoutNow && self.raft.raft.term > term_before {

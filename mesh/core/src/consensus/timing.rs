@@ -23,6 +23,9 @@ pub(super) const LEASE_TICKS: usize = 8;
 const ELECTION_TICKS: std::ops::Range<usize> = 10..18;
 const MAX_DOUBLINGS: u32 = 3;
 
+/// The time after a needless election for which a leader whose node is alive gets the longest election timeout.
+const CAUTION_LASTS: Duration = Duration::from_secs(60);
+
 /// The time without a response after which a member counts as silent. A leader whose majority is silent steps down.
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -62,6 +65,7 @@ pub(super) struct Timing {
     /// The time at which the next poll is due, and until which an earlier delay counts.
     poll_due: Time,
     late_until: Time,
+    cautious_until: Time,
 }
 
 impl Timing {
@@ -78,6 +82,7 @@ impl Timing {
             is_needed: false,
             poll_due: Time::NEVER,
             late_until: Time::ZERO,
+            cautious_until: Time::ZERO,
         }
     }
 
@@ -88,6 +93,17 @@ impl Timing {
 
     pub(super) fn note_leader(&mut self, now: Time) {
         (self.last_led, self.doublings, self.is_needed) = (now, 0, false);
+    }
+
+    /// Notes that an election has deposed a leader that was at work. The write that has made it slow is lost, and its repetition
+    /// would depose the next one.
+    pub(super) fn note_needless_election(&mut self, now: Time) {
+        self.cautious_until = now.plus(CAUTION_LASTS);
+    }
+
+    /// Notes that the leader has ceased to lead, so that its silence is no slowness.
+    pub(super) fn note_vacancy(&mut self) {
+        self.cautious_until = Time::ZERO;
     }
 
     pub(super) fn is_asleep(&self) -> bool {
@@ -216,6 +232,9 @@ impl Replica {
                 if kind == PreVote && self.timing.sleeps_alone {
                     self.raft.raft.election_elapsed = LEASE_TICKS;
                 }
+                if kind == PreVote && from == self.raft.raft.leader_id {
+                    self.timing.note_vacancy();
+                }
                 self.timing.is_needed |= kind == PreVote && message.position < last;
                 if self.is_leader() || self.timing.is_asleep || self.timing.is_needed {
                     self.wake(now);
@@ -282,8 +301,9 @@ impl Replica {
         let me = self.membership.get(self.meta.id);
         let is_voter = me.is_some_and(|me| me.is_voter) && self.meta.standing == Standing::Member;
         let is_alone = is_voter && self.membership.voters().count() == 1;
+        let doublings = if self.spares_leader(now) { MAX_DOUBLINGS } else { self.timing.doublings };
         let raft = &mut self.raft.raft;
-        if raft.election_elapsed < self.timing.timeout << self.timing.doublings && !is_alone {
+        if raft.election_elapsed < self.timing.timeout << doublings && !is_alone {
             return;
         }
         let was_candidate = raft.state == StateRole::Candidate;
@@ -300,6 +320,15 @@ impl Replica {
         } else {
             self.ping_members();
         }
+    }
+
+    /// Whether a silent leader is probably only slow.
+    fn spares_leader(&self, now: Time) -> bool {
+        let is_alive =
+            |one: &Member| self.members.placement().is_some_and(|known| known.is_alive(one.node));
+        now < self.timing.cautious_until
+            && !self.timing.is_needed
+            && self.membership.get(self.raft.raft.leader_id).is_some_and(is_alive)
     }
 
     fn tick_leader(&mut self, now: Time) {

@@ -38,3 +38,45 @@ fn a_late_replica_waits_longer_for_its_disk() {
     let seconds = DELAYS.map(|delay| patience(delay, false, has_problem));
     assert!(matches!(seconds, [5, 30, 30..=32]), "{seconds:?}");
 }
+
+/// Pauses the leader, after it has taken a write if it `is_writing`. Returns the seconds until another replica leads.
+fn seconds_to_depose(group: &mut Group, is_writing: bool, is_alive: bool) -> u64 {
+    let leaders = |group: &Group| group.nodes.each_ref().map(|node| node.replica.is_leader());
+    let leader = leaders(group).iter().position(|leads| *leads).unwrap();
+    let begun = group.now;
+    if is_writing {
+        group.nodes[leader].replica.propose(begun, 1, Bytes::from_static(&[1, 2]));
+    }
+    let mut alive = group.nodes.each_ref().map(|node| node.id).to_vec();
+    if !is_alive {
+        alive.remove(leader);
+    }
+    for node in &mut group.nodes {
+        node.replica.set_placement(begun, Some(placement(&alive)));
+        node.replica.wake(begun);
+    }
+
+    group.paused = Some(leader);
+    group.run_until(|group| leaders(group).iter().filter(|leads| **leads).count() == 2);
+    let elected = group.now;
+    group.paused = None;
+    group.run_until(|group| group.now.since(elected) > Duration::from_secs(5));
+    elected.since(begun).as_secs()
+}
+
+#[test]
+fn after_a_needless_election_a_slow_leader_gets_more_time_for_a_while() {
+    let mut group = Group::new();
+    assert!(seconds_to_depose(&mut group, true, true) < 2);
+    assert!((4..8).contains(&seconds_to_depose(&mut group, false, true)));
+
+    group.run_for_a_minute();
+    assert!(seconds_to_depose(&mut group, false, true) < 2);
+}
+
+#[test]
+fn a_leader_whose_node_is_not_alive_gets_no_more_time() {
+    let mut group = Group::new();
+    seconds_to_depose(&mut group, true, true);
+    assert!(seconds_to_depose(&mut group, false, false) < 2);
+}

@@ -40,7 +40,7 @@ impl WriteLine {
     }
 
     /// Waits for the turn. After [`BUSY_TIMEOUT`], a writer keeps its place while no turn takes that long, and for at most half
-    /// of the time that its call has left: the other half is for its work. It does not hold up a store that `is_moving`.
+    /// of the time that its call has left: the other half is for its work. No wait is extended while the store `is_moving`.
     pub(super) async fn turn(&self, is_moving: impl Fn() -> bool) -> Option<OwnedSemaphorePermit> {
         let asked = Instant::now();
         let mut until = asked + BUSY_TIMEOUT;
