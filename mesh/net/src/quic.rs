@@ -5,6 +5,7 @@
 
 mod connection;
 mod listener;
+mod runtime;
 mod settings;
 mod socket;
 mod transport;

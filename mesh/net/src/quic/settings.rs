@@ -8,11 +8,12 @@ use std::time::Duration;
 use libp2p::identity::Keypair;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    ClientConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TokioRuntime,
-    TransportConfig, VarInt,
+    ClientConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig,
+    VarInt,
 };
 use ring::hmac;
 
+use super::runtime::EndpointRuntime;
 use super::socket;
 use crate::config::Timing;
 use crate::tls::{self, Cipher};
@@ -59,6 +60,8 @@ impl Settings {
         let mut server = ServerConfig::with_crypto(Arc::new(server));
         // libp2p identifies a connection by a single address.
         server.migration(false);
+        // A client keeps these tokens by server name, which all nodes share. quinn warns of those that return out of order.
+        server.validation_token.sent(0);
         let sides = |discovery| {
             let (mut client, mut server) = (client.clone(), server.clone());
             let transport = Arc::new(transport(discovery));
@@ -79,7 +82,8 @@ impl Settings {
     /// An endpoint at `address`, which accepts connections if it `listens`.
     pub(super) fn bind(&self, address: SocketAddr, listens: bool) -> io::Result<Endpoint> {
         let server = listens.then(|| ServerConfig::clone(&self.usual.server));
-        Endpoint::new(self.endpoint.clone(), server, socket::bind(address)?, Arc::new(TokioRuntime))
+        let runtime = Arc::new(EndpointRuntime::default());
+        Endpoint::new(self.endpoint.clone(), server, socket::bind(address)?, runtime)
     }
 
     /// The configurations for a connection with `remote`.
