@@ -66,6 +66,8 @@ pub(super) struct Timing {
     poll_due: Time,
     late_until: Time,
     cautious_until: Time,
+    /// Whether the last leader has shown that it no longer leads.
+    is_vacant: bool,
 }
 
 impl Timing {
@@ -83,6 +85,7 @@ impl Timing {
             poll_due: Time::NEVER,
             late_until: Time::ZERO,
             cautious_until: Time::ZERO,
+            is_vacant: false,
         }
     }
 
@@ -93,6 +96,7 @@ impl Timing {
 
     pub(super) fn note_leader(&mut self, now: Time) {
         (self.last_led, self.doublings, self.is_needed) = (now, 0, false);
+        self.is_vacant = false;
     }
 
     /// Notes that an election has deposed a leader that was at work. The write that has made it slow is lost, and its repetition
@@ -103,7 +107,7 @@ impl Timing {
 
     /// Notes that the leader has ceased to lead, so that its silence is no slowness.
     pub(super) fn note_vacancy(&mut self) {
-        self.cautious_until = Time::ZERO;
+        self.is_vacant = true;
     }
 
     pub(super) fn is_asleep(&self) -> bool {
@@ -328,6 +332,7 @@ impl Replica {
             |one: &Member| self.members.placement().is_some_and(|known| known.is_alive(one.node));
         now < self.timing.cautious_until
             && !self.timing.is_needed
+            && !self.timing.is_vacant
             && self.membership.get(self.raft.raft.leader_id).is_some_and(is_alive)
     }
 

@@ -1,5 +1,7 @@
 //! A replica whose node lacks the processor, so that each poll comes late.
 
+use wattle_contracts::consensus::{Position, RaftKind, RaftMessage};
+
 use super::*;
 
 /// Polls a leader that gets no response, each time `delay` after its deadline. Returns the time until it `has_given_up`.
@@ -79,4 +81,33 @@ fn a_leader_whose_node_is_not_alive_gets_no_more_time() {
     let mut group = Group::new();
     seconds_to_depose(&mut group, true, true);
     assert!(seconds_to_depose(&mut group, false, false) < 2);
+}
+
+#[test]
+fn a_leader_that_has_ceased_to_lead_gets_no_more_time_but_its_successor_does() {
+    let position = Position { term: 100, index: 100 };
+    let candidacy = Body::Raft(RaftMessage {
+        kind: RaftKind::PreVote,
+        term: position.term + 1,
+        position,
+        commit: Position { term: 0, index: 0 },
+        rejection: None,
+        context: Vec::new(),
+        entries: Vec::new(),
+        floor: 0,
+    });
+    for last_words in [Body::Ping, candidacy] {
+        let mut group = Group::new();
+        seconds_to_depose(&mut group, true, true);
+
+        let leader = group.nodes.iter().find(|node| node.replica.is_leader()).unwrap();
+        let (sender, meta) = (leader.id, leader.replica.meta().clone());
+        for node in group.nodes.iter_mut().filter(|node| node.id != sender) {
+            let (to, body) = (node.replica.meta().id, last_words.clone());
+            let message = Message { lineage: meta.lineage, from: meta.id, to, body };
+            node.replica.handle_message(group.now, sender, message);
+        }
+        assert!(seconds_to_depose(&mut group, false, true) < 2, "{last_words:?}");
+        assert!((4..8).contains(&seconds_to_depose(&mut group, false, true)), "{last_words:?}");
+    }
 }
