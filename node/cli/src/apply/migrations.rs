@@ -10,9 +10,7 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
-use wattle_contracts::record::{
-    App, Migrations, ProviderKind, ProviderSpec, StoreInstance, VersionHealth,
-};
+use wattle_contracts::record::{App, Migrations, ProviderKind, ProviderSpec, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
 use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
@@ -188,17 +186,19 @@ impl MigrationWatch<'_> {
             return Ok(None);
         };
         let list = async || {
-            if spec.is_elected() || spec.replication.is_some() {
-                declared_stores(&client, &[("store", &provider.to_string())]).await
+            let stores = if spec.is_elected() || spec.replication.is_some() {
+                declared_stores(&client, &[("store", &provider.to_string())]).await?
             } else {
-                Ok(Vec::new())
-            }
+                Vec::new()
+            };
+            let nodes: NodesReply = client.get("/v1/nodes").await?;
+            anyhow::Ok(Sites { servers: servers(provider, spec, &stores, &nodes), nodes })
         };
 
-        let mut listed = list().await?;
+        let mut sites = list().await?;
         let mut failovers =
             if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
-        let mut outcome = self.wait_at_sites((provider, digest), spec, &listed).await;
+        let mut outcome = self.wait_at_sites((provider, digest), spec, &sites).await;
         loop {
             let has_failed = outcome.as_ref().is_err_and(anyhow::Error::is::<MigrationFailure>);
             if matches!(outcome, Ok(None)) || has_failed || failovers == 0 || self.is_late() {
@@ -206,12 +206,13 @@ impl MigrationWatch<'_> {
             }
 
             // A new leader repeats the migrations.
-            let asked = leaders_of(&listed);
+            let asked = sites.servers;
             let begun = Instant::now();
             loop {
-                listed = list().await?;
+                let Ok(current) = list().await else { return outcome };
+                sites = current;
                 let may_wait = begun.elapsed() < SETTLE_TIME && !self.is_late();
-                match failover(&asked, &leaders_of(&listed)) {
+                match failover(&asked, &sites.servers) {
                     Failover::Done => break,
                     Failover::UnderWay if may_wait => tokio::time::sleep(POLL_INTERVAL).await,
                     Failover::UnderWay | Failover::None => return outcome,
@@ -219,7 +220,7 @@ impl MigrationWatch<'_> {
             }
             failovers -= 1;
 
-            let again = self.wait_at_sites((provider, digest), spec, &listed).await;
+            let again = self.wait_at_sites((provider, digest), spec, &sites).await;
             // A site that does not respond has not overcome its error.
             if outcome.is_ok() || !matches!(again, Ok(Some(_))) {
                 outcome = again;
@@ -227,40 +228,24 @@ impl MigrationWatch<'_> {
         }
     }
 
-    /// Waits on the node of each site that serves the `listed` stores.
+    /// Waits on the node of each site that serves the provider.
     async fn wait_at_sites(
         &self,
         (provider, digest): (&ComponentId, Digest),
         spec: &ProviderSpec,
-        listed: &[DeclaredStore],
+        Sites { nodes, servers }: &Sites,
     ) -> Result<Option<String>> {
-        let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
-        let sites: Vec<Vec<&NodeInfo>> = match &spec.per {
-            Some(label) => {
-                let all = nodes.nodes.iter().map(|node| (node, &node.labels));
-                nodes_by_site(label, &spec.on, all).into_values().collect()
-            }
-            None => vec![nodes.nodes.iter().collect()],
-        };
-        let leaders: BTreeSet<NodeId> = leaders_of(listed).into_values().collect();
-        let serving = listed.iter().filter(|one| one.problem.is_none());
-        let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
-        let server = |site: &[&NodeInfo]| match spec.replication {
-            Some(_) => site.iter().map(|node| node.id).find(|node| leaders.contains(node)),
-            None => serving_node(provider, spec, &homes, site).map(|node| node.id),
-        };
-        let (asker, names) = (Asker::new(self.node, &nodes)?, nodes.names());
-        let waits = stream::iter(&sites).map(async |site| match server(site) {
-            Some(node) => {
-                let place = format!("`{provider}` on {}", shown(&names.short(node)));
-                self.wait_on(&asker, node, (provider, digest), &place).await
-            }
-            // The update's own notes name the sites that are out of contact.
-            None if spec.per.is_some() => Ok(None),
-            None => Ok(Some(format!("`{provider}`: no node that serves it responds"))),
+        let (asker, names) = (Asker::new(self.node, nodes)?, nodes.names());
+        let waits = stream::iter(servers.values().copied()).map(async |node| {
+            let place = format!("`{provider}` on {}", shown(&names.short(node)));
+            self.wait_on(&asker, node, (provider, digest), &place).await
         });
-        let unknown: Vec<Option<String>> =
+        let mut unknown: Vec<Option<String>> =
             waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
+        // With several sites, the update's own notes name those that are out of contact.
+        if servers.is_empty() && spec.per.is_none() {
+            unknown.push(Some(format!("`{provider}`: no node that serves it responds")));
+        }
         let mut unknown = unknown.into_iter().flatten();
         let Some(why) = unknown.next() else { return Ok(None) };
         let more = match unknown.count() {
@@ -337,11 +322,41 @@ impl MigrationWatch<'_> {
     }
 }
 
+/// The nodes to ask about a provider's migrations.
+struct Sites {
+    nodes: NodesReply,
+    /// The node that serves the provider, by site. A site without one is missing.
+    servers: BTreeMap<String, NodeId>,
+}
+
+fn servers(
+    provider: &ComponentId,
+    spec: &ProviderSpec,
+    stores: &[DeclaredStore],
+    nodes: &NodesReply,
+) -> BTreeMap<String, NodeId> {
+    let sites: BTreeMap<&str, Vec<&NodeInfo>> = match &spec.per {
+        Some(label) => {
+            nodes_by_site(label, &spec.on, nodes.nodes.iter().map(|node| (node, &node.labels)))
+        }
+        None => BTreeMap::from([("", nodes.nodes.iter().collect())]),
+    };
+    let leaders: BTreeSet<NodeId> =
+        stores.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
+    let serving = stores.iter().filter(|one| one.problem.is_none());
+    let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
+    let server = |site: &[&NodeInfo]| match spec.replication {
+        Some(_) => site.iter().map(|node| node.id).find(|node| leaders.contains(node)),
+        None => serving_node(provider, spec, &homes, site).map(|node| node.id),
+    };
+    sites.iter().filter_map(|(name, site)| Some(((*name).to_owned(), server(site)?))).collect()
+}
+
 /// The change of a store's leaders since they were asked.
 #[derive(Debug, PartialEq, Eq)]
 enum Failover {
     None,
-    /// A site that was asked has no leader. Another round would skip it, and so lose its error.
+    /// A site that was asked has no leader among the known nodes. Another round would skip it, and so lose its error.
     UnderWay,
     Done,
 }
@@ -354,11 +369,6 @@ fn failover<Site: Ord>(asked: &BTreeMap<Site, NodeId>, now: &BTreeMap<Site, Node
     } else {
         Failover::Done
     }
-}
-
-fn leaders_of(stores: &[DeclaredStore]) -> BTreeMap<StoreInstance, NodeId> {
-    let leader = |one: &DeclaredStore| one.replication.as_ref()?.leader;
-    stores.iter().filter_map(|one| Some((one.instance.clone(), leader(one)?))).collect()
 }
 
 #[cfg(test)]
