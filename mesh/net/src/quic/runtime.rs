@@ -103,7 +103,8 @@ async fn catching_up(mut task: BoxFuture<'static, ()>) {
     .await;
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::sync::atomic::AtomicUsize;
 
