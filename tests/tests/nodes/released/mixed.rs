@@ -6,7 +6,7 @@ use wattle_contracts::wire;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, Up, paths};
+use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
 
 use super::V0_3;
 use super::store_upgrades::announced;
@@ -29,7 +29,8 @@ async fn pair(mesh: &TestMesh, programs: [&Path; 2], transport: &str) -> [TestNo
     let node = |name: &str, program: &Path| -> Up {
         mesh.node(name).program(program).discovery(NO_DISCOVERY).args(["--name", name]).http()
     };
-    let first = node("first", programs[0]).start().await;
+    // A UDP port that the system picks may be in use for TCP.
+    let first = node("first", programs[0]).listen(ports::udp()).start().await;
 
     let view = first.nodes().await;
     let addresses = &view.get(first.id()).unwrap().addresses;
