@@ -1,6 +1,8 @@
 //! The migrations of an app's providers: reading their folders, checking them, and waiting until they are applied.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod servers;
+
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -10,16 +12,14 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
-use wattle_contracts::record::{App, Migrations, ProviderKind, ProviderSpec, VersionHealth};
+use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
-use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{
-    Client, ClientError, DeclaredStore, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply,
-    from_manifest,
+    Client, ClientError, HistoryReply, MIGRATIONS_QUESTION, NodesReply, from_manifest,
 };
 
+use self::servers::{Failover, Servers};
 use super::SignedApp;
-use crate::data_access::serving_node;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::declared_app;
@@ -32,6 +32,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Interval between two questions to one node.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Interval between two listings of a store's leaders, each of which asks the replicas at all sites.
+const LISTING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval between two reports of a migration in progress.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
@@ -192,13 +195,13 @@ impl MigrationWatch<'_> {
                 Vec::new()
             };
             let nodes: NodesReply = client.get("/v1/nodes").await?;
-            anyhow::Ok(Sites { servers: servers(provider, spec, &stores, &nodes), nodes })
+            anyhow::Ok((Servers::new(provider, spec, &stores, &nodes), nodes))
         };
 
-        let mut sites = list().await?;
+        let (mut servers, mut nodes) = list().await?;
         let mut failovers =
             if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
-        let mut outcome = self.wait_at_sites((provider, digest), spec, &sites).await;
+        let mut outcome = self.wait_at_sites((provider, digest), &servers, &nodes).await;
         loop {
             let has_failed = outcome.as_ref().is_err_and(anyhow::Error::is::<MigrationFailure>);
             if matches!(outcome, Ok(None)) || has_failed || failovers == 0 || self.is_late() {
@@ -206,21 +209,21 @@ impl MigrationWatch<'_> {
             }
 
             // A new leader repeats the migrations.
-            let asked = sites.servers;
+            let asked = servers;
             let begun = Instant::now();
             loop {
                 let Ok(current) = list().await else { return outcome };
-                sites = current;
+                (servers, nodes) = current;
                 let may_wait = begun.elapsed() < SETTLE_TIME && !self.is_late();
-                match failover(&asked, &sites.servers) {
+                match servers.failover_since(&asked) {
                     Failover::Done => break,
-                    Failover::UnderWay if may_wait => tokio::time::sleep(POLL_INTERVAL).await,
+                    Failover::UnderWay if may_wait => tokio::time::sleep(LISTING_INTERVAL).await,
                     Failover::UnderWay | Failover::None => return outcome,
                 }
             }
             failovers -= 1;
 
-            let again = self.wait_at_sites((provider, digest), spec, &sites).await;
+            let again = self.wait_at_sites((provider, digest), &servers, &nodes).await;
             // A site that does not respond has not overcome its error.
             if outcome.is_ok() || !matches!(again, Ok(Some(_))) {
                 outcome = again;
@@ -232,20 +235,22 @@ impl MigrationWatch<'_> {
     async fn wait_at_sites(
         &self,
         (provider, digest): (&ComponentId, Digest),
-        spec: &ProviderSpec,
-        Sites { nodes, servers }: &Sites,
+        servers: &Servers,
+        nodes: &NodesReply,
     ) -> Result<Option<String>> {
-        let (asker, names) = (Asker::new(self.node, nodes)?, nodes.names());
-        let waits = stream::iter(servers.values().copied()).map(async |node| {
+        let asker = Asker::new(self.node, nodes)?;
+        let names = nodes.names();
+        let waits = stream::iter(servers.nodes()).map(async |node| {
             let place = format!("`{provider}` on {}", shown(&names.short(node)));
             self.wait_on(&asker, node, (provider, digest), &place).await
         });
         let mut unknown: Vec<Option<String>> =
             waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
-        // With several sites, the update's own notes name those that are out of contact.
-        if servers.is_empty() && spec.per.is_none() {
-            unknown.push(Some(format!("`{provider}`: no node that serves it responds")));
+        for site in servers.vacant_sites() {
+            let at = site.map(|site| format!(" at {}", shown(site))).unwrap_or_default();
+            unknown.push(Some(format!("`{provider}`{at}: no node that serves it responds")));
         }
+
         let mut unknown = unknown.into_iter().flatten();
         let Some(why) = unknown.next() else { return Ok(None) };
         let more = match unknown.count() {
@@ -319,72 +324,5 @@ impl MigrationWatch<'_> {
 
     fn is_late(&self) -> bool {
         self.until.is_some_and(|until| Instant::now() >= until)
-    }
-}
-
-/// The nodes to ask about a provider's migrations.
-struct Sites {
-    nodes: NodesReply,
-    /// The node that serves the provider, by site. A site without one is missing.
-    servers: BTreeMap<String, NodeId>,
-}
-
-fn servers(
-    provider: &ComponentId,
-    spec: &ProviderSpec,
-    stores: &[DeclaredStore],
-    nodes: &NodesReply,
-) -> BTreeMap<String, NodeId> {
-    let sites: BTreeMap<&str, Vec<&NodeInfo>> = match &spec.per {
-        Some(label) => {
-            nodes_by_site(label, &spec.on, nodes.nodes.iter().map(|node| (node, &node.labels)))
-        }
-        None => BTreeMap::from([("", nodes.nodes.iter().collect())]),
-    };
-    let leaders: BTreeSet<NodeId> =
-        stores.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
-    let serving = stores.iter().filter(|one| one.problem.is_none());
-    let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
-    let server = |site: &[&NodeInfo]| match spec.replication {
-        Some(_) => site.iter().map(|node| node.id).find(|node| leaders.contains(node)),
-        None => serving_node(provider, spec, &homes, site).map(|node| node.id),
-    };
-    sites.iter().filter_map(|(name, site)| Some(((*name).to_owned(), server(site)?))).collect()
-}
-
-/// The change of a store's leaders since they were asked.
-#[derive(Debug, PartialEq, Eq)]
-enum Failover {
-    None,
-    /// A site that was asked has no leader among the known nodes. Another round would skip it, and so lose its error.
-    UnderWay,
-    Done,
-}
-
-fn failover<Site: Ord>(asked: &BTreeMap<Site, NodeId>, now: &BTreeMap<Site, NodeId>) -> Failover {
-    if now.is_empty() || asked.keys().any(|site| !now.contains_key(site)) {
-        Failover::UnderWay
-    } else if now == asked {
-        Failover::None
-    } else {
-        Failover::Done
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wait_is_repeated_only_if_it_asks_all_sites_again() {
-        let leaders = |all: &[(&'static str, u8)]| -> BTreeMap<_, _> {
-            all.iter().map(|&(site, node)| (site, NodeId::from_bytes([node; 32]))).collect()
-        };
-        let asked = leaders(&[("north", 1), ("south", 3)]);
-
-        assert_eq!(failover(&asked, &asked), Failover::None);
-        assert_eq!(failover(&asked, &leaders(&[("north", 2), ("south", 3)])), Failover::Done);
-        assert_eq!(failover(&asked, &leaders(&[("north", 2)])), Failover::UnderWay);
-        assert_eq!(failover(&leaders(&[]), &leaders(&[])), Failover::UnderWay);
     }
 }

@@ -101,9 +101,11 @@ fn a_leader_that_has_ceased_to_lead_gets_no_more_time_but_its_successor_does() {
         seconds_to_depose(&mut group, true, true);
 
         let leader = group.nodes.iter().find(|node| node.replica.is_leader()).unwrap();
-        let (sender, meta) = (leader.id, leader.replica.meta().clone());
+        let sender = leader.id;
+        let meta = leader.replica.meta().clone();
         for node in group.nodes.iter_mut().filter(|node| node.id != sender) {
-            let (to, body) = (node.replica.meta().id, last_words.clone());
+            let to = node.replica.meta().id;
+            let body = last_words.clone();
             let message = Message { lineage: meta.lineage, from: meta.id, to, body };
             node.replica.handle_message(group.now, sender, message);
         }
