@@ -198,60 +198,34 @@ impl MigrationWatch<'_> {
             anyhow::Ok((Servers::new(provider, spec, &stores, &nodes), nodes))
         };
 
-        let (mut servers, mut nodes) = list().await?;
-        let mut failovers =
-            if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
+        let (mut servers, nodes) = list().await?;
         let mut outcome = self.wait_at_sites((provider, digest), &servers, &nodes).await;
-        loop {
-            let has_failed = outcome.as_ref().is_err_and(anyhow::Error::is::<MigrationFailure>);
-            if matches!(outcome, Ok(None)) || has_failed || failovers == 0 || self.is_late() {
-                return outcome;
-            }
 
-            // A new leader repeats the migrations.
-            let asked = servers;
-            let begun = Instant::now();
-            loop {
-                let Ok(current) = list().await else { return outcome };
-                (servers, nodes) = current;
-                let may_wait = begun.elapsed() < SETTLE_TIME && !self.is_late();
-                match servers.failover_since(&asked) {
-                    Failover::Done => break,
-                    Failover::UnderWay if may_wait => tokio::time::sleep(LISTING_INTERVAL).await,
-                    Failover::UnderWay | Failover::None => return outcome,
-                }
+        // A new leader repeats the migrations.
+        let failovers = if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
+        for _ in 0..failovers {
+            let is_decided = match &outcome {
+                Ok(unknown) => unknown.is_empty() && servers.vacant_sites().next().is_none(),
+                Err(error) => error.is::<MigrationFailure>(),
+            };
+            if is_decided || self.is_late() {
+                break;
             }
-            failovers -= 1;
+            let Some((next, nodes)) = self.after_failover(&servers, &list).await else { break };
+            servers = next;
 
             let again = self.wait_at_sites((provider, digest), &servers, &nodes).await;
-            // A site that does not respond has not overcome its error.
-            if outcome.is_ok() || !matches!(again, Ok(Some(_))) {
+            // A node that does not respond has not overcome its error.
+            if outcome.is_ok() || !again.as_ref().is_ok_and(|unknown| !unknown.is_empty()) {
                 outcome = again;
             }
         }
-    }
 
-    /// Waits on the node of each site that serves the provider.
-    async fn wait_at_sites(
-        &self,
-        (provider, digest): (&ComponentId, Digest),
-        servers: &Servers,
-        nodes: &NodesReply,
-    ) -> Result<Option<String>> {
-        let asker = Asker::new(self.node, nodes)?;
-        let names = nodes.names();
-        let waits = stream::iter(servers.nodes()).map(async |node| {
-            let place = format!("`{provider}` on {}", shown(&names.short(node)));
-            self.wait_on(&asker, node, (provider, digest), &place).await
-        });
-        let mut unknown: Vec<Option<String>> =
-            waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
-        for site in servers.vacant_sites() {
+        let vacant = servers.vacant_sites().map(|site| {
             let at = site.map(|site| format!(" at {}", shown(site))).unwrap_or_default();
-            unknown.push(Some(format!("`{provider}`{at}: no node that serves it responds")));
-        }
-
-        let mut unknown = unknown.into_iter().flatten();
+            format!("`{provider}`{at}: no node that serves it responds")
+        });
+        let mut unknown = outcome?.into_iter().chain(vacant);
         let Some(why) = unknown.next() else { return Ok(None) };
         let more = match unknown.count() {
             0 => String::new(),
@@ -260,6 +234,42 @@ impl MigrationWatch<'_> {
         Ok(Some(format!(
             "migrations are not confirmed, and are applied before the next statement: {why}{more}"
         )))
+    }
+
+    /// The next listing that has other leaders than those that were `asked`, if one comes in time.
+    async fn after_failover(
+        &self,
+        asked: &Servers,
+        list: impl AsyncFn() -> Result<(Servers, NodesReply)>,
+    ) -> Option<(Servers, NodesReply)> {
+        let begun = Instant::now();
+        loop {
+            let (servers, nodes) = list().await.ok()?;
+            let may_wait = begun.elapsed() < SETTLE_TIME && !self.is_late();
+            match servers.failover_since(asked) {
+                Failover::Done => return Some((servers, nodes)),
+                Failover::UnderWay if may_wait => tokio::time::sleep(LISTING_INTERVAL).await,
+                Failover::UnderWay | Failover::None => return None,
+            }
+        }
+    }
+
+    /// Waits on the node of each site that serves the provider. Returns the reasons of those that can't tell the status.
+    async fn wait_at_sites(
+        &self,
+        (provider, digest): (&ComponentId, Digest),
+        servers: &Servers,
+        nodes: &NodesReply,
+    ) -> Result<Vec<String>> {
+        let asker = Asker::new(self.node, nodes)?;
+        let names = nodes.names();
+        let waits = stream::iter(servers.nodes()).map(async |node| {
+            let place = format!("`{provider}` on {}", shown(&names.short(node)));
+            self.wait_on(&asker, node, (provider, digest), &place).await
+        });
+        let unknown: Vec<Option<String>> =
+            waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
+        Ok(unknown.into_iter().flatten().collect())
     }
 
     /// Waits for the databases on one node. Returns the reason if that node can't tell their status.
@@ -315,7 +325,7 @@ impl MigrationWatch<'_> {
                         "`{app}` is declared, but {place} can't be migrated yet, and keeps trying: {why}"
                     )
                 }
-                Ok(_) => return Ok(Some(format!("{place}: it does not have this version yet"))),
+                Ok(_) => return Ok(Some(format!("{place}: it does not serve this version"))),
                 Err(error) => return Ok(Some(format!("{place}: {error}"))),
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -138,9 +138,11 @@ impl ProviderHost {
         let desired = self.refresher.fresh_desired_state();
         let is_served = matches!(desired.target(provider), Ok(Target::Provider(spec)) if self.serves_store(provider, spec));
         let is_asked = |schema: &Schema<'_>| schema.migrations.digest == digest;
-        if let Some(schema) =
-            Schema::due(&desired, provider).filter(|schema| is_served && is_asked(schema))
-        {
+        if let Some(schema) = Schema::due(&desired, provider).filter(is_asked) {
+            // From a deposed leader, `NotDue` would end the wait before the next leader has tried them.
+            if !is_served {
+                return MigrationStatus::NotDeclared;
+            }
             return status(self.start_migrations(&desired, provider, schema)).await;
         }
         let declared = desired

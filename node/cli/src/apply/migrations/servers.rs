@@ -24,8 +24,8 @@ impl Servers {
         stores: &[DeclaredStore],
         nodes: &NodesReply,
     ) -> Self {
-        let sets = || stores.iter().filter_map(|one| one.replication.as_ref());
-        let leaders: BTreeSet<NodeId> = sets().filter_map(|set| set.leader).collect();
+        let leaders: BTreeSet<NodeId> =
+            stores.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
         let serving = stores.iter().filter(|one| one.problem.is_none());
         let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
         let server = |site: &[&NodeInfo]| match spec.replication {
@@ -36,16 +36,20 @@ impl Servers {
             return Self(BTreeMap::from([(None, server(&Vec::from_iter(&nodes.nodes)))]));
         };
 
-        let replicas = sets().flat_map(|set| &set.members).map(|member| member.node);
-        let holders: BTreeSet<NodeId> =
-            stores.iter().flat_map(|one| &one.homes).copied().chain(replicas).collect();
+        let live = nodes.nodes.iter().filter(|node| is_alive(node));
+        let in_contact: BTreeSet<&str> =
+            live.filter_map(|node| Some(node.labels.get(label)?.as_str())).collect();
+        let existing = stores.iter().filter(|one| {
+            !one.homes.is_empty() || one.replication.iter().any(|set| !set.members.is_empty())
+        });
+        let with_store: BTreeSet<&str> =
+            existing.filter_map(|one| Some(one.instance.site.as_ref()?.value.as_str())).collect();
+
         let labelled = nodes.nodes.iter().map(|node| (node, &node.labels));
         let mut servers = BTreeMap::new();
         for (name, site) in nodes_by_site(label, &spec.on, labelled) {
             let server = server(&site);
-            let is_expected = site.iter().any(|node| is_alive(node))
-                && site.iter().any(|node| holders.contains(&node.id));
-            if server.is_some() || is_expected {
+            if server.is_some() || (in_contact.contains(name) && with_store.contains(name)) {
                 servers.insert(Some(name.to_owned()), server);
             }
         }
@@ -90,7 +94,7 @@ pub(super) enum Failover {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, from_value, json};
-    use wattle_contracts::record::{ProviderKind, Replication};
+    use wattle_contracts::record::{ProviderKind, Replication, StoreSite};
 
     use super::*;
 
@@ -114,7 +118,14 @@ mod tests {
         from_value(json!({ "mesh": "", "nodes": nodes, "differs": [], "renewers": [] })).unwrap()
     }
 
-    fn replicated(members: [u8; 2], leader: Option<u8>) -> DeclaredStore {
+    fn store(site: &str, homes: &[NodeId], replication: Value) -> DeclaredStore {
+        let store = json!({ "store": "shop/db", "homes": homes, "replication": replication });
+        let mut store: DeclaredStore = from_value(store).unwrap();
+        store.instance.site = Some(StoreSite { label: "site".into(), value: site.into() });
+        store
+    }
+
+    fn replicated(site: &str, members: [u8; 3], leader: Option<u8>) -> DeclaredStore {
         let members = members.map(
             |node| json!({ "node": id(node), "role": "follower", "voter": true, "reachable": true }),
         );
@@ -122,7 +133,7 @@ mod tests {
             "mode": "majority", "declared": 2, "leader": leader.map(id), "quorum": leader.is_some(),
             "settled": true, "complete": true, "generation": 0, "members": members,
         });
-        from_value(json!({ "store": "shop/db", "homes": [], "replication": set })).unwrap()
+        store(site, &[], set)
     }
 
     fn per_site(replication: Option<Replication>) -> ProviderSpec {
@@ -133,9 +144,9 @@ mod tests {
         }
     }
 
-    /// The servers with these leaders in the north and the south. The west does not have the store.
+    /// The servers with these leaders in the north and the south. The west has only their tiebreaker.
     fn led_by(north: Option<u8>, south: Option<u8>, dead: &[u8]) -> Servers {
-        let stores = [replicated([1, 2], north), replicated([3, 4], south)];
+        let stores = [replicated("north", [1, 2, 5], north), replicated("south", [3, 4, 5], south)];
         let spec = per_site(Some(Replication::IMPLIED));
         Servers::new(&stores[0].instance.store, &spec, &stores, &nodes(dead))
     }
@@ -151,8 +162,7 @@ mod tests {
 
     #[test]
     fn a_site_whose_home_is_dead_is_named() {
-        let stores =
-            [from_value::<DeclaredStore>(json!({ "store": "shop/db", "homes": [id(3)] })).unwrap()];
+        let stores = [store("south", &[id(3)], Value::Null)];
         let servers =
             Servers::new(&stores[0].instance.store, &per_site(None), &stores, &nodes(&[3]));
         assert_eq!(Vec::from_iter(servers.vacant_sites()), [Some("south")]);
