@@ -173,8 +173,17 @@ impl TestNode {
 
     /// Like [`Self::api`], for a response that is not JSON.
     pub async fn api_text(&self, path: &str) -> String {
+        self.api_request("GET", path, "").await
+    }
+
+    /// Sends a request with a JSON `body`, and returns the response's body as it was transferred.
+    pub async fn api_request(&self, method: &str, path: &str, body: &str) -> String {
         let mut socket = UnixStream::connect(self.data().join("api.sock")).await.unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nhost: wattle\r\nconnection: close\r\n\r\n");
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nhost: wattle\r\nconnection: close\r\n\
+             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
         socket.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
         socket.read_to_string(&mut answer).await.unwrap();

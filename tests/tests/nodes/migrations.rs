@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fs;
 
 use serde_json::{Value, json};
+use wattle_contracts::id::Digest;
 use wattle_tests::command::Answer;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
@@ -153,6 +154,35 @@ async fn a_change_of_leader_does_not_fail_a_migration() {
         let log = node.process().log();
         assert!(!log.contains("its migrations have failed"), "{log}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_leader_of_a_store_ends_the_wait_for_its_migrations() {
+    let mesh = TestMesh::new().await;
+    let nodes = Up::start_all(["alder", "birch"].map(|name| mesh.node(name))).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 2\n";
+    nodes[0].apply(&mesh.write("app.toml", manifest)).await.ok();
+
+    write_migrations(&mesh, &[INIT]).await;
+    let signed = mesh.folder().join("sql.signed");
+    mesh.publisher().sign(&mesh.folder().join("sql"), &signed).await;
+    let manifest = mesh.write("app.toml", format!("{manifest}migrations = \"sql.signed\"\n"));
+    nodes[0].apply(&manifest).await.ok();
+
+    let digest = json!(Digest::of(&fs::read(signed).unwrap())).to_string();
+    let status = async |node: &TestNode| {
+        let question = json!({
+            "node": node.id(), "target": "shop/orders", "question": "migrations", "arguments": digest
+        });
+        node.api_request("POST", "/v1/questions", &question.to_string()).await
+    };
+    eventually("the follower does not say `not-due`", PATIENCE, async || {
+        let answers = [status(&nodes[0]).await, status(&nodes[1]).await];
+        let is_said = |status| answers.iter().any(|answer| answer.contains(status));
+        holds(is_said("applied") && is_said("not-declared"), &answers)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
