@@ -157,7 +157,7 @@ async fn a_change_of_leader_does_not_fail_a_migration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_leader_of_a_store_ends_the_wait_for_its_migrations() {
+async fn a_follower_does_not_report_due_migrations_as_not_due() {
     let mesh = TestMesh::new().await;
     let nodes = Up::start_all(["alder", "birch"].map(|name| mesh.node(name))).await;
     meet(&nodes.each_ref(), PATIENCE).await;
@@ -177,12 +177,19 @@ async fn only_the_leader_of_a_store_ends_the_wait_for_its_migrations() {
         });
         node.api_request("POST", "/v1/questions", &question.to_string()).await
     };
-    eventually("the follower does not say `not-due`", PATIENCE, async || {
-        let answers = [status(&nodes[0]).await, status(&nodes[1]).await];
-        let is_said = |status| answers.iter().any(|answer| answer.contains(status));
-        holds(is_said("applied") && is_said("not-declared"), &answers)
-    })
-    .await;
+    for node in &nodes {
+        eventually("the node has the version", PATIENCE, async || {
+            let plan = node.verb([OsStr::new("plan"), manifest.as_os_str()]).await;
+            holds(plan.code == Some(0) && !plan.stdout.contains("001_step.sql"), plan)
+        })
+        .await;
+    }
+    let leader = nodes[0].api("/v1/stores").await[0]["replication"]["leader"].take();
+    for node in &nodes {
+        let expected = if leader == node.id() { "applied" } else { "not-declared" };
+        let answer = status(node).await;
+        assert!(answer.contains(expected), "{expected}: {answer}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,10 @@
 //! The migrations of an app's providers: reading their folders, checking them, and waiting until they are applied.
 
-mod servers;
+mod sites;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -18,7 +19,7 @@ use wattle_node_api::{
     Client, ClientError, HistoryReply, MIGRATIONS_QUESTION, NodesReply, from_manifest,
 };
 
-use self::servers::{Failover, Servers};
+use self::sites::{OpenSites, Servers};
 use super::SignedApp;
 use crate::output::shown;
 use crate::questions::Asker;
@@ -198,36 +199,34 @@ impl MigrationWatch<'_> {
             anyhow::Ok((Servers::new(provider, spec, &stores, &nodes), nodes))
         };
 
-        let (mut servers, nodes) = list().await?;
-        let mut outcome = self.wait_at_sites((provider, digest), &servers, &nodes).await;
+        let (servers, mut nodes) = list().await?;
+        let mut open = OpenSites::new(servers);
+        self.wait_at_sites((provider, digest), &mut open, &nodes).await?;
 
         // A new leader repeats the migrations.
         let failovers = if self.is_final && spec.replication.is_some() { MAX_FAILOVERS } else { 0 };
         for _ in 0..failovers {
-            let is_decided = match &outcome {
-                Ok(unknown) => unknown.is_empty() && servers.vacant_sites().next().is_none(),
-                Err(error) => error.is::<MigrationFailure>(),
-            };
-            if is_decided || self.is_late() {
+            if open.is_empty() || self.is_late() {
                 break;
             }
-            let Some((next, nodes)) = self.after_failover(&servers, &list).await else { break };
-            servers = next;
-
-            let again = self.wait_at_sites((provider, digest), &servers, &nodes).await;
-            // A node that does not respond has not overcome its error.
-            if outcome.is_ok() || !again.as_ref().is_ok_and(|unknown| !unknown.is_empty()) {
-                outcome = again;
+            let begun = Instant::now();
+            while let Ok((servers, current)) = list().await {
+                open.follow(&servers);
+                nodes = current;
+                if !open.has_vacancy() || begun.elapsed() >= SETTLE_TIME || self.is_late() {
+                    break;
+                }
+                tokio::time::sleep(LISTING_INTERVAL).await;
             }
+            if open.unasked().is_empty() {
+                break;
+            }
+            self.wait_at_sites((provider, digest), &mut open, &nodes).await?;
         }
 
-        let vacant = servers.vacant_sites().map(|site| {
-            let at = site.map(|site| format!(" at {}", shown(site))).unwrap_or_default();
-            format!("`{provider}`{at}: no node that serves it responds")
-        });
-        let mut unknown = outcome?.into_iter().chain(vacant);
-        let Some(why) = unknown.next() else { return Ok(None) };
-        let more = match unknown.count() {
+        let reasons = open.into_reasons(provider)?;
+        let Some((why, others)) = reasons.split_first() else { return Ok(None) };
+        let more = match others.len() {
             0 => String::new(),
             count => format!(" (and at {count} more sites)"),
         };
@@ -236,40 +235,28 @@ impl MigrationWatch<'_> {
         )))
     }
 
-    /// The next listing that has other leaders than those that were `asked`, if one comes in time.
-    async fn after_failover(
-        &self,
-        asked: &Servers,
-        list: impl AsyncFn() -> Result<(Servers, NodesReply)>,
-    ) -> Option<(Servers, NodesReply)> {
-        let begun = Instant::now();
-        loop {
-            let (servers, nodes) = list().await.ok()?;
-            let may_wait = begun.elapsed() < SETTLE_TIME && !self.is_late();
-            match servers.failover_since(asked) {
-                Failover::Done => return Some((servers, nodes)),
-                Failover::UnderWay if may_wait => tokio::time::sleep(LISTING_INTERVAL).await,
-                Failover::UnderWay | Failover::None => return None,
-            }
-        }
-    }
-
-    /// Waits on the node of each site that serves the provider. Returns the reasons of those that can't tell the status.
+    /// Waits on the servers that were not asked yet. Only a failed migration ends the waits at the other sites.
     async fn wait_at_sites(
         &self,
         (provider, digest): (&ComponentId, Digest),
-        servers: &Servers,
+        open: &mut OpenSites,
         nodes: &NodesReply,
-    ) -> Result<Vec<String>> {
+    ) -> Result<()> {
         let asker = Asker::new(self.node, nodes)?;
         let names = nodes.names();
-        let waits = stream::iter(servers.nodes()).map(async |node| {
+        let waits = stream::iter(open.unasked()).map(async |(site, node)| {
             let place = format!("`{provider}` on {}", shown(&names.short(node)));
-            self.wait_on(&asker, node, (provider, digest), &place).await
+            (site, self.wait_on(&asker, node, (provider, digest), &place).await)
         });
-        let unknown: Vec<Option<String>> =
-            waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
-        Ok(unknown.into_iter().flatten().collect())
+
+        let mut outcomes = pin!(waits.buffer_unordered(MAX_CONCURRENT));
+        while let Some((site, outcome)) = outcomes.next().await {
+            match outcome {
+                Err(error) if error.is::<MigrationFailure>() => return Err(error),
+                outcome => open.record(&site, outcome),
+            }
+        }
+        Ok(())
     }
 
     /// Waits for the databases on one node. Returns the reason if that node can't tell their status.

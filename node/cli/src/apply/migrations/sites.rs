@@ -1,7 +1,8 @@
-//! The node of each site that can tell the status of a provider's migrations.
+//! The sites that have yet to confirm a provider's migrations, and the node to ask at each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::Result;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::ProviderSpec;
 use wattle_mesh_core::sites::nodes_by_site;
@@ -9,12 +10,12 @@ use wattle_node_api::{DeclaredStore, NodeInfo, NodesReply};
 
 use crate::apply::watch::is_alive;
 use crate::data_access::serving_node;
+use crate::output::shown;
 
 /// The node that serves a provider, by site. A provider without `per` has one site, without a name.
 ///
 /// A site that is in contact and has the store is listed even if no node serves it, so that its migrations don't count as
 /// applied. One that is out of contact is left to the notes of the update.
-#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Servers(BTreeMap<Option<String>, Option<NodeId>>);
 
 impl Servers {
@@ -55,44 +56,76 @@ impl Servers {
         }
         Self(servers)
     }
-
-    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.0.values().flatten().copied()
-    }
-
-    pub(super) fn vacant_sites(&self) -> impl Iterator<Item = Option<&str>> {
-        self.0.iter().filter(|(_, server)| server.is_none()).map(|(site, _)| site.as_deref())
-    }
-
-    pub(super) fn failover_since(&self, asked: &Self) -> Failover {
-        // Another round would skip such a site, and so lose its error.
-        let is_one_lost = asked.0.iter().any(|(site, before)| {
-            self.0.get(site).is_none_or(|now| before.is_some() && now.is_none())
-        });
-        if is_one_lost {
-            Failover::UnderWay
-        } else if self != asked {
-            Failover::Done
-        } else if self.vacant_sites().next().is_some() {
-            Failover::UnderWay
-        } else {
-            Failover::None
-        }
-    }
 }
 
-/// The change of a store's leaders since they were asked.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Failover {
-    None,
-    /// A site has no leader yet.
-    UnderWay,
-    /// There is a new leader to ask.
-    Done,
+/// The sites that have not confirmed the migrations.
+pub(super) struct OpenSites(BTreeMap<Option<String>, OpenSite>);
+
+struct OpenSite {
+    server: Option<NodeId>,
+    /// Whether `server` was asked since it began to serve.
+    is_asked: bool,
+    /// The site's error, or else the reason why its node could not tell the status.
+    outcome: Option<Result<String>>,
+}
+
+impl OpenSites {
+    pub(super) fn new(servers: Servers) -> Self {
+        let open = |(site, server)| (site, OpenSite { server, is_asked: false, outcome: None });
+        Self(servers.0.into_iter().map(open).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn has_vacancy(&self) -> bool {
+        self.0.values().any(|site| site.server.is_none())
+    }
+
+    pub(super) fn unasked(&self) -> Vec<(Option<String>, NodeId)> {
+        let unasked = self.0.iter().filter(|(_, site)| !site.is_asked);
+        unasked.filter_map(|(name, site)| Some((name.clone(), site.server?))).collect()
+    }
+
+    /// Takes the servers of a later listing. One that returns after a vacancy is asked again too.
+    pub(super) fn follow(&mut self, servers: &Servers) {
+        for (name, site) in &mut self.0 {
+            let server = servers.0.get(name).copied().flatten();
+            site.is_asked &= server == site.server;
+            site.server = server;
+        }
+    }
+
+    /// Notes the end of a wait at a site. `Ok(None)` is its confirmation.
+    pub(super) fn record(&mut self, name: &Option<String>, outcome: Result<Option<String>>) {
+        let Some(outcome) = outcome.transpose() else {
+            self.0.remove(name);
+            return;
+        };
+        let Some(site) = self.0.get_mut(name) else { return };
+        site.is_asked = true;
+        // A site that does not respond has not overcome its error.
+        if outcome.is_err() || !matches!(site.outcome, Some(Err(_))) {
+            site.outcome = Some(outcome);
+        }
+    }
+
+    /// The first error of a site, or else the reason of each.
+    pub(super) fn into_reasons(self, provider: &ComponentId) -> Result<Vec<String>> {
+        let reason = |(name, site): (Option<String>, OpenSite)| {
+            site.outcome.unwrap_or_else(|| {
+                let at = name.map(|name| format!(" at {}", shown(&name))).unwrap_or_default();
+                Ok(format!("`{provider}`{at}: no node that serves it responds"))
+            })
+        };
+        self.0.into_iter().map(reason).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use anyhow::anyhow;
     use serde_json::{Value, from_value, json};
     use wattle_contracts::record::{ProviderKind, Replication, StoreSite};
 
@@ -151,13 +184,24 @@ mod tests {
         Servers::new(&stores[0].instance.store, &spec, &stores, &nodes(dead))
     }
 
+    fn site(name: &str) -> Option<String> {
+        Some(name.into())
+    }
+
+    fn reasons(open: OpenSites) -> Result<Vec<String>> {
+        open.into_reasons(&"shop/db".parse().unwrap())
+    }
+
+    const VACANT_SOUTH: &str = "`shop/db` at south: no node that serves it responds";
+
     #[test]
     fn a_site_without_a_leader_is_named_if_it_is_in_contact_and_has_the_store() {
-        let electing = led_by(Some(1), None, &[3]);
-        assert_eq!(Vec::from_iter(electing.nodes()), [id(1)]);
-        assert_eq!(Vec::from_iter(electing.vacant_sites()), [Some("south")]);
-
-        assert_eq!(led_by(Some(1), None, &[3, 4]).vacant_sites().count(), 0);
+        for (dead, expected) in [(&[3][..], &[VACANT_SOUTH][..]), (&[3, 4], &[])] {
+            let mut open = OpenSites::new(led_by(Some(1), None, dead));
+            assert_eq!(open.unasked(), [(site("north"), id(1))]);
+            open.record(&site("north"), Ok(None));
+            assert_eq!(reasons(open).unwrap(), expected);
+        }
     }
 
     #[test]
@@ -165,25 +209,43 @@ mod tests {
         let stores = [store("south", &[id(3)], Value::Null)];
         let servers =
             Servers::new(&stores[0].instance.store, &per_site(None), &stores, &nodes(&[3]));
-        assert_eq!(Vec::from_iter(servers.vacant_sites()), [Some("south")]);
+        assert_eq!(reasons(OpenSites::new(servers)).unwrap(), [VACANT_SOUTH]);
     }
 
     #[test]
-    fn a_wait_is_repeated_only_if_it_asks_all_sites_again() {
-        let asked = led_by(Some(1), Some(3), &[]);
+    fn a_site_is_asked_again_after_each_election_until_it_confirms() {
+        let mut open = OpenSites::new(led_by(Some(1), Some(3), &[]));
+        open.record(&site("north"), Ok(None));
+        open.record(&site("south"), Ok(Some("deposed".into())));
 
-        assert_eq!(asked.failover_since(&asked), Failover::None);
-        assert_eq!(led_by(Some(2), Some(3), &[]).failover_since(&asked), Failover::Done);
-        assert_eq!(led_by(Some(2), None, &[]).failover_since(&asked), Failover::UnderWay);
-        assert_eq!(led_by(Some(2), None, &[3, 4]).failover_since(&asked), Failover::UnderWay);
+        open.follow(&led_by(Some(2), Some(3), &[]));
+        assert!(open.unasked().is_empty() && !open.has_vacancy());
+        open.follow(&led_by(Some(2), None, &[]));
+        assert!(open.unasked().is_empty() && open.has_vacancy());
+        open.follow(&led_by(Some(2), Some(3), &[]));
+        assert_eq!(open.unasked(), [(site("south"), id(3))]);
+
+        open.record(&site("south"), Ok(None));
+        assert!(open.is_empty());
     }
 
     #[test]
-    fn a_site_that_had_no_leader_is_awaited_but_holds_up_no_other() {
-        let asked = led_by(Some(1), None, &[]);
+    fn an_error_ends_only_with_the_confirmation_of_its_site() {
+        let failed_over = || {
+            let mut open = OpenSites::new(led_by(Some(1), None, &[]));
+            open.record(&site("north"), Err(anyhow!("unreachable")));
+            open.follow(&led_by(Some(2), None, &[3, 4]));
+            assert_eq!(open.unasked(), [(site("north"), id(2))]);
+            open
+        };
 
-        assert_eq!(asked.failover_since(&asked), Failover::UnderWay);
-        assert_eq!(led_by(Some(1), Some(4), &[]).failover_since(&asked), Failover::Done);
-        assert_eq!(led_by(Some(2), None, &[]).failover_since(&asked), Failover::Done);
+        let mut silent = failed_over();
+        silent.record(&site("north"), Ok(Some("no response".into())));
+        silent.follow(&led_by(None, None, &[1, 2]));
+        assert_eq!(reasons(silent).unwrap_err().to_string(), "unreachable");
+
+        let mut confirmed = failed_over();
+        confirmed.record(&site("north"), Ok(None));
+        assert_eq!(reasons(confirmed).unwrap(), [VACANT_SOUTH]);
     }
 }
