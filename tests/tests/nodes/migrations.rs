@@ -159,9 +159,11 @@ async fn a_change_of_leader_does_not_fail_a_migration() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_does_not_report_due_migrations_as_not_due() {
     let mesh = TestMesh::new().await;
-    let nodes = Up::start_all(["alder", "birch"].map(|name| mesh.node(name))).await;
+    let nodes =
+        Up::start_all(["alder", "birch"].map(|name| mesh.node(name).label("cell", "north"))).await;
     meet(&nodes.each_ref(), PATIENCE).await;
-    let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 2\n";
+    // With sites, the second version is an update, which could be waiting for its turn.
+    let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 2\nper = \"cell\"\n";
     nodes[0].apply(&mesh.write("app.toml", manifest)).await.ok();
 
     write_migrations(&mesh, &[INIT]).await;
@@ -184,12 +186,15 @@ async fn a_follower_does_not_report_due_migrations_as_not_due() {
         })
         .await;
     }
-    let leader = nodes[0].api("/v1/stores").await[0]["replication"]["leader"].take();
-    for node in &nodes {
-        let expected = if leader == node.id() { "applied" } else { "not-declared" };
-        let answer = status(node).await;
-        assert!(answer.contains(expected), "{expected}: {answer}");
-    }
+    eventually("only the leader gives a final status", PATIENCE, async || {
+        let leader = nodes[0].api("/v1/stores").await[0]["replication"]["leader"].take();
+        let mut answers = [status(&nodes[0]).await, status(&nodes[1]).await];
+        if leader == nodes[1].id() {
+            answers.reverse();
+        }
+        holds(answers[0].contains("applied") && answers[1].contains("not-declared"), &answers)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

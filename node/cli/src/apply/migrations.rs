@@ -210,15 +210,16 @@ impl MigrationWatch<'_> {
                 break;
             }
             let begun = Instant::now();
+            let mut has_new_leader = false;
             while let Ok((servers, current)) = list().await {
-                open.follow(&servers);
+                has_new_leader |= open.follow(servers);
                 nodes = current;
                 if !open.has_vacancy() || begun.elapsed() >= SETTLE_TIME || self.is_late() {
                     break;
                 }
                 tokio::time::sleep(LISTING_INTERVAL).await;
             }
-            if open.unasked().is_empty() {
+            if !has_new_leader {
                 break;
             }
             self.wait_at_sites((provider, digest), &mut open, &nodes).await?;
@@ -230,12 +231,10 @@ impl MigrationWatch<'_> {
             0 => String::new(),
             count => format!(" (and at {count} more sites)"),
         };
-        Ok(Some(format!(
-            "migrations are not confirmed, and are applied before the next statement: {why}{more}"
-        )))
+        Ok(Some(format!("migrations are not confirmed yet: {why}{more}")))
     }
 
-    /// Waits on the servers that were not asked yet. Only a failed migration ends the waits at the other sites.
+    /// Waits on the server of each open site, until the first error. Only a failed migration is final.
     async fn wait_at_sites(
         &self,
         (provider, digest): (&ComponentId, Digest),
@@ -244,7 +243,7 @@ impl MigrationWatch<'_> {
     ) -> Result<()> {
         let asker = Asker::new(self.node, nodes)?;
         let names = nodes.names();
-        let waits = stream::iter(open.unasked()).map(async |(site, node)| {
+        let waits = stream::iter(open.servers()).map(async |(site, node)| {
             let place = format!("`{provider}` on {}", shown(&names.short(node)));
             (site, self.wait_on(&asker, node, (provider, digest), &place).await)
         });
@@ -252,8 +251,13 @@ impl MigrationWatch<'_> {
         let mut outcomes = pin!(waits.buffer_unordered(MAX_CONCURRENT));
         while let Some((site, outcome)) = outcomes.next().await {
             match outcome {
+                Ok(None) => open.confirm(site),
+                Ok(Some(why)) => open.record(&site, Ok(why)),
                 Err(error) if error.is::<MigrationFailure>() => return Err(error),
-                outcome => open.record(&site, outcome),
+                Err(error) => {
+                    open.record(&site, Err(error));
+                    break;
+                }
             }
         }
         Ok(())

@@ -59,52 +59,61 @@ impl Servers {
 }
 
 /// The sites that have not confirmed the migrations.
-pub(super) struct OpenSites(BTreeMap<Option<String>, OpenSite>);
+#[derive(Default)]
+pub(super) struct OpenSites {
+    open: BTreeMap<Option<String>, OpenSite>,
+    confirmed: BTreeSet<Option<String>>,
+}
 
+#[derive(Default)]
 struct OpenSite {
     server: Option<NodeId>,
-    /// Whether `server` was asked since it began to serve.
-    is_asked: bool,
     /// The site's error, or else the reason why its node could not tell the status.
     outcome: Option<Result<String>>,
 }
 
 impl OpenSites {
     pub(super) fn new(servers: Servers) -> Self {
-        let open = |(site, server)| (site, OpenSite { server, is_asked: false, outcome: None });
-        Self(servers.0.into_iter().map(open).collect())
+        let mut sites = Self::default();
+        sites.follow(servers);
+        sites
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.open.is_empty()
     }
 
     pub(super) fn has_vacancy(&self) -> bool {
-        self.0.values().any(|site| site.server.is_none())
+        self.open.values().any(|site| site.server.is_none())
     }
 
-    pub(super) fn unasked(&self) -> Vec<(Option<String>, NodeId)> {
-        let unasked = self.0.iter().filter(|(_, site)| !site.is_asked);
-        unasked.filter_map(|(name, site)| Some((name.clone(), site.server?))).collect()
+    pub(super) fn servers(&self) -> Vec<(Option<String>, NodeId)> {
+        self.open.iter().filter_map(|(name, site)| Some((name.clone(), site.server?))).collect()
     }
 
-    /// Takes the servers of a later listing. One that returns after a vacancy is asked again too.
-    pub(super) fn follow(&mut self, servers: &Servers) {
-        for (name, site) in &mut self.0 {
-            let server = servers.0.get(name).copied().flatten();
-            site.is_asked &= server == site.server;
+    /// Takes a later listing. Returns whether an open site has a new server, or its former one after a vacancy.
+    pub(super) fn follow(&mut self, Servers(servers): Servers) -> bool {
+        for name in servers.keys().filter(|name| !self.confirmed.contains(*name)) {
+            self.open.entry(name.clone()).or_default();
+        }
+
+        let mut has_new_server = false;
+        for (name, site) in &mut self.open {
+            let server = servers.get(name).copied().flatten();
+            has_new_server |= server.is_some() && server != site.server;
             site.server = server;
         }
+        has_new_server
     }
 
-    /// Notes the end of a wait at a site. `Ok(None)` is its confirmation.
-    pub(super) fn record(&mut self, name: &Option<String>, outcome: Result<Option<String>>) {
-        let Some(outcome) = outcome.transpose() else {
-            self.0.remove(name);
-            return;
-        };
-        let Some(site) = self.0.get_mut(name) else { return };
-        site.is_asked = true;
+    pub(super) fn confirm(&mut self, name: Option<String>) {
+        self.open.remove(&name);
+        self.confirmed.insert(name);
+    }
+
+    /// Notes the end of a wait that has brought no confirmation.
+    pub(super) fn record(&mut self, name: &Option<String>, outcome: Result<String>) {
+        let Some(site) = self.open.get_mut(name) else { return };
         // A site that does not respond has not overcome its error.
         if outcome.is_err() || !matches!(site.outcome, Some(Err(_))) {
             site.outcome = Some(outcome);
@@ -119,7 +128,7 @@ impl OpenSites {
                 Ok(format!("`{provider}`{at}: no node that serves it responds"))
             })
         };
-        self.0.into_iter().map(reason).collect()
+        self.open.into_iter().map(reason).collect()
     }
 }
 
@@ -198,8 +207,8 @@ mod tests {
     fn a_site_without_a_leader_is_named_if_it_is_in_contact_and_has_the_store() {
         for (dead, expected) in [(&[3][..], &[VACANT_SOUTH][..]), (&[3, 4], &[])] {
             let mut open = OpenSites::new(led_by(Some(1), None, dead));
-            assert_eq!(open.unasked(), [(site("north"), id(1))]);
-            open.record(&site("north"), Ok(None));
+            assert_eq!(open.servers(), [(site("north"), id(1))]);
+            open.confirm(site("north"));
             assert_eq!(reasons(open).unwrap(), expected);
         }
     }
@@ -215,18 +224,23 @@ mod tests {
     #[test]
     fn a_site_is_asked_again_after_each_election_until_it_confirms() {
         let mut open = OpenSites::new(led_by(Some(1), Some(3), &[]));
-        open.record(&site("north"), Ok(None));
-        open.record(&site("south"), Ok(Some("deposed".into())));
+        open.confirm(site("north"));
+        open.record(&site("south"), Ok("deposed".into()));
 
-        open.follow(&led_by(Some(2), Some(3), &[]));
-        assert!(open.unasked().is_empty() && !open.has_vacancy());
-        open.follow(&led_by(Some(2), None, &[]));
-        assert!(open.unasked().is_empty() && open.has_vacancy());
-        open.follow(&led_by(Some(2), Some(3), &[]));
-        assert_eq!(open.unasked(), [(site("south"), id(3))]);
+        assert!(!open.follow(led_by(Some(2), Some(3), &[])) && !open.has_vacancy());
+        assert!(!open.follow(led_by(Some(2), None, &[])) && open.has_vacancy());
+        assert!(open.follow(led_by(Some(2), Some(3), &[])));
+        assert_eq!(open.servers(), [(site("south"), id(3))]);
 
-        open.record(&site("south"), Ok(None));
+        open.confirm(site("south"));
         assert!(open.is_empty());
+    }
+
+    #[test]
+    fn a_site_that_returns_during_the_wait_is_asked_too() {
+        let mut open = OpenSites::new(led_by(None, None, &[3, 4]));
+        assert!(open.follow(led_by(None, Some(3), &[])));
+        assert_eq!(open.servers(), [(site("south"), id(3))]);
     }
 
     #[test]
@@ -234,18 +248,18 @@ mod tests {
         let failed_over = || {
             let mut open = OpenSites::new(led_by(Some(1), None, &[]));
             open.record(&site("north"), Err(anyhow!("unreachable")));
-            open.follow(&led_by(Some(2), None, &[3, 4]));
-            assert_eq!(open.unasked(), [(site("north"), id(2))]);
+            open.follow(led_by(Some(2), None, &[3, 4]));
+            assert_eq!(open.servers(), [(site("north"), id(2))]);
             open
         };
 
         let mut silent = failed_over();
-        silent.record(&site("north"), Ok(Some("no response".into())));
-        silent.follow(&led_by(None, None, &[1, 2]));
+        silent.record(&site("north"), Ok("no response".into()));
+        silent.follow(led_by(None, None, &[1, 2]));
         assert_eq!(reasons(silent).unwrap_err().to_string(), "unreachable");
 
         let mut confirmed = failed_over();
-        confirmed.record(&site("north"), Ok(None));
+        confirmed.confirm(site("north"));
         assert_eq!(reasons(confirmed).unwrap(), [VACANT_SOUTH]);
     }
 }
