@@ -163,7 +163,8 @@ async fn a_follower_does_not_report_due_migrations_as_not_due() {
         Up::start_all(["alder", "birch"].map(|name| mesh.node(name).label("cell", "north"))).await;
     meet(&nodes.each_ref(), PATIENCE).await;
     // With sites, the second version is an update, which could be waiting for its turn.
-    let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 2\nper = \"cell\"\n";
+    let manifest = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 2\n\
+                    during_partition = \"majority\"\nper = \"cell\"\n";
     nodes[0].apply(&mesh.write("app.toml", manifest)).await.ok();
 
     write_migrations(&mesh, &[INIT]).await;
